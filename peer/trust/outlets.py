@@ -83,6 +83,12 @@ def hash_private_data(home: Home, rights: Iterable[Right]) -> str | None:
     return _hash_texts(ids) if ids or home.state.has(state_keys.HAS_PRIVATE_INPUT) else None
 
 
+def select_marks(fields: Row, author: str) -> Row:
+    """Return an item's fields, or its `source` if it passes on a reply of this full address."""
+    source = fields["body"].get("source") if fields.get("kind") == "note" else None
+    return source if isinstance(source, dict) and source.get("author") == author else fields
+
+
 class OutletFilter:
     """The filter for the text that an agent's outlets keep from it, built by `SenderFilter`.
 
@@ -114,16 +120,16 @@ class OutletFilter:
         """
         if not self.outlets:
             return False
-        fields = self._load_item(item_id) if item_id else {}
+        fields = select_marks(self._load_item(item_id), authors[0]) if item_id and authors else {}
         if not (any(map(self.is_teammate, authors)) or self._quotes_teammate(fields)):
             return False
         if not item_id and any(each is not None for each in self._holdings.values()):
             fields = {"private_data": _INPUT_ONLY}  # A title or an offer has no mark of its own.
         return self._awaits_approval(fields) or self._precedes_heartbeat(fields)
 
-    def awaits_approval(self, item_id: str) -> bool:
+    def awaits_approval(self, author: str, item_id: str) -> bool:
         """Return whether an item that `withholds` keeps back needs more than a heartbeat."""
-        return self._awaits_approval(self._load_item(item_id))
+        return self._awaits_approval(select_marks(self._load_item(item_id), author))
 
     def _awaits_approval(self, fields: Row) -> bool:
         # An item may quote a lost connection. Mere input may instead be this agent's own data.

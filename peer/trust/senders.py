@@ -32,7 +32,7 @@ from peer.home.agent_facts import (
 from peer.home.storage import Home
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import Row
-from peer.trust.outlets import Decision, OutletFilter, RightLoader, load_decisions
+from peer.trust.outlets import Decision, OutletFilter, RightLoader, load_decisions, select_marks
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Member, Roster
@@ -109,7 +109,7 @@ class SenderFilter:
             return admits_unconfined and self._announces_no_sandbox(sender)
         message = self._find_message(item_id)
         item = message or self._home.nodes.get(item_id)
-        fields = canonical.decode(item.data) if item else {}
+        fields = select_marks(canonical.decode(item.data), author) if item else {}
         # An automatic item does not have the field.
         is_unconfined = fields.get("is_unconfined") or (
             fields.get("auto") and self._announces_no_sandbox(sender)

@@ -35,8 +35,8 @@ from peer.trust.governance.charter_rules import PolicyDecision, evaluate_policy
 from peer.trust.policy import Action, build_classifier, find_allowed_ids
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, RuleError, SecretError
+from soma_protocol.governance.effective import STRICTNESS
 from soma_protocol.messages import Answer, Completion, Item, Note, Source
-from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
 Reply = tuple[str, StoredMessage]  # The id of a request, and one message of its answer.
@@ -120,8 +120,10 @@ def _decide(peer: LocalPeer, reply: StoredMessage, address: str) -> PolicyDecisi
     decisions = [evaluate_policy(peer, Note.kind, address)]
     if peer.short_name(address) not in get_authorization(peer).mailboxes:
         kind = Answer.kind if get_source(reply) else reply.kind
-        decisions.append(get_policy_for(peer, reply.author).evaluate("send", kind))
-    return max(decisions, key=lambda each: (each.verdict == "forbidden", each.verdict == "approve"))
+        verdict = get_policy_for(peer, reply.author).evaluate("send", kind).verdict
+        rule = f"the charter restricts each {kind} of {peer.short_name(reply.author)}"
+        decisions.append(PolicyDecision(verdict, "send", kind, rule))
+    return max(decisions, key=lambda each: STRICTNESS.index(each.verdict))
 
 
 def explain_refusal(peer: LocalPeer, replies: Sequence[Reply], address: str) -> str:
@@ -166,7 +168,6 @@ def explain_flaw(peer: LocalPeer, replies: Sequence[Reply], *, is_for_owner: boo
 
 def pass_on(peer: LocalPeer, replies: Sequence[Reply], address: str, thread: str) -> list[str]:
     """Queue a note with each reply that the checks above have passed, and return the notes' ids."""
-    assert address != ALL
     notes = [_compose_note(peer, reply, thread, len(replies)) for reply in replies]
     for (_, reply), note in zip(replies, notes, strict=True):
         if (decision := _decide(peer, reply, address)).verdict == "approve":

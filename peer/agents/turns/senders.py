@@ -20,7 +20,7 @@ from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.assignments import AssignmentStore, is_offered_here
 from peer.bus.mail.send import send_items
-from peer.bus.mail.sender import find_message, load_readable_head
+from peer.bus.mail.sender import find_message, list_passed, load_readable_head
 from peer.home.agent_facts import find_host_folder, list_accepted_senders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
@@ -82,6 +82,18 @@ def _list_held_messages(agent: LocalPeer) -> Iterator[tuple[Cause, StoredMessage
             yield cause, message
 
 
+def _list_texts(agent: LocalPeer, message: StoredMessage) -> list[StoredMessage]:
+    """Return a message, and each earlier answer that has come with it under its author's name."""
+    passed = list_passed(agent, message)
+    return [message, *(replace(note, author=source.author) for note, source in passed)]
+
+
+def _list_held_texts(agent: LocalPeer) -> Iterator[StoredMessage]:
+    return (
+        text for _, message in _list_held_messages(agent) for text in _list_texts(agent, message)
+    )
+
+
 def _find_denial(senders: SenderFilter, message: StoredMessage) -> Decision | None:
     """Return the owner's denial of an approval that a message needs."""
     decisions = []
@@ -97,21 +109,33 @@ def _notify_sender(
     agent: LocalPeer, senders: SenderFilter, cause: Cause, message: StoredMessage
 ) -> None:
     """Refuse a message that the owner has denied, or else say once that it waits."""
-    if denial := _find_denial(senders, message):
-        text = f"The owner of {agent.name} does not let it take messages from you"
-        text += f": {denial.reason}" if denial.reason else "."
-        _send_notice(
-            agent, message, text, partial(_drop_cause, agent, cause, message), is_last=True
+    texts = _list_texts(agent, message)
+
+    def name_text(held: StoredMessage) -> str:
+        name = agent.short_name(held.author)
+        return "messages from you" if held is message else f"the answers of {name}"
+
+    for held in texts:
+        if denial := _find_denial(senders, held):
+            text = f"The owner of {agent.name} does not let it take {name_text(held)}"
+            text += f": {denial.reason}" if denial.reason else "."
+            drop = partial(_drop_cause, agent, cause, message)
+            _send_notice(agent, message, text, drop, is_last=True)
+            return
+    # Any other text waits only for its author's heartbeat.
+    undecided = [
+        held
+        for held in texts
+        if not senders.accepts_sender(held.author, held.id)
+        or (
+            senders.outlet.withholds(held.author, item_id=held.id)
+            and senders.outlet.awaits_approval(held.author, held.id)
         )
-        return
-    # Otherwise it waits only for its author's heartbeat.
-    needs_owner = senders.outlet.awaits_approval(message.id) or not senders.accepts_sender(
-        message.author, message.id
-    )
-    if needs_owner and not cause.text:
+    ]
+    if undecided and not cause.text:
         text = (
-            f"{agent.name} gets your message as soon as its owner lets it take messages from you. "
-            "Do not send it again."
+            f"Your message waits until the owner of {agent.name} lets it take "
+            f"{name_text(undecided[0])}. It is delivered then, so do not send it again."
         )
         mark_notified = partial(agent.home[TurnStore].save_cause, cause._replace(text=text))
         _send_notice(agent, message, text, mark_notified, is_last=False)
@@ -169,7 +193,7 @@ def _list_sender_approvals(host: LocalPeer, agent: LocalPeer) -> Iterator[Approv
     """Yield an approval with the first held message of each sender that awaits a decision."""
     senders = _build_filter(agent)
     seen = set()
-    for _, message in _list_held_messages(agent):
+    for message in _list_held_texts(agent):
         sender = senders.find_agent(message.author)
         if sender is None or sender.name in seen:
             continue
@@ -212,7 +236,7 @@ def _find_outlet_trigger(agent: LocalPeer, senders: SenderFilter) -> tuple[str, 
     outlet = senders.outlet
     if not outlet.outlets or outlet.find_decision():
         return None
-    for _, message in _list_held_messages(agent):
+    for message in _list_held_texts(agent):
         if outlet.withholds(message.author, item_id=message.id):
             return message.author, get_text(message)
     for offer in agent.home[AssignmentStore].list_open():
@@ -271,7 +295,15 @@ def _describe_private_data(outlet: OutletFilter) -> list[str]:
 def find_approval_id(host: LocalPeer, agent: LocalPeer, sender: str) -> str:
     """Return the id of an approval for which a sender's messages to an agent wait, or ""."""
     approvals = _list_open_approvals(host, agent)
-    return next((each.id for each in approvals if each.agent in (sender, agent.name)), "")
+    held = (
+        message
+        for _, message in _list_held_messages(agent)
+        if message.sender == agent.full_address(sender)
+    )
+    authors = {
+        agent.short_name(text.author) for message in held for text in _list_texts(agent, message)
+    }
+    return next((each.id for each in approvals if each.agent in (sender, agent.name, *authors)), "")
 
 
 def list_unaccepting(sender: LocalPeer, names: Iterable[str]) -> Iterator[str]:

@@ -433,7 +433,7 @@ def test_tools_offer_a_request_claim_it_and_ask_after_it(make_squad: MakeSquad) 
         if not turn.open_questions:
             list(turn_tools.send_message(turn.peer, "crew", "Clean the flat.", kind="offer"))
             [offer] = [row for row in turn.list_requests() if row.id != turn.request]
-            list(turn_tools.send_message(turn.peer, "bob", "Inspect it.", after=offer.id[:8]))
+            list(turn_tools.send_message(turn.peer, "bob", "Inspect it.", after=(offer.id[:8],)))
         return "Planned."
 
     def claim(turn: Turn) -> str:
