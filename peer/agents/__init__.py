@@ -4,10 +4,10 @@
     peers       Open an agent, or its host.
     processes   Start its detached processes.
     turns       The causes of turns, their states, and the limits.
-    lead        The agent that gets the goals, and its host's notes about the team.
+    lead        The agent that gets the goals, and reviews them.
     journal     The record of a turn's actions, which keeps a repeated turn from repeating them.
     teammates   One description of the team, and the choice of the agent for a question.
-    assignments The choice of one agent for a request to a squad, an offer or a goal.
+    assignments The choice of one agent for a request to a squad, or for an offer.
     routines    Standing work: schedules, conditions, watched folders and reminders.
     connections The calls to HTTP APIs, MCP servers and mailboxes, with secrets and approvals.
     call_archive  The changing calls of an agent whose database is deleted.
@@ -35,6 +35,7 @@
     teams       Check a directory of agents that are added together.
     status      An agent's state and its past turns, for its owner.
     requests    The requests of all the owner's machines, their traces, and orders about them.
+    oversight   The goals and the notes that a machine sends to the lead.
     moving      Continue an agent from its copy on another machine.
 
 Each imports only those before it.

@@ -22,9 +22,9 @@ from itertools import count
 from pathlib import Path
 from typing import Any, cast
 
-from peer.agents.assignments.goals import renew_goals
 from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.directory import CHECKLIST_FILE
+from peer.agents.oversight.goals import renew_goals
 from peer.agents.routines.store import RoutineStore
 from peer.agents.runner.lifecycle import may_begin_turn
 from peer.agents.turn import PeerFactory, Turn, TurnFunction, run_turn_in_process

@@ -3,5 +3,4 @@
 listings  The copies of an assignment's state for claimants and the user's other machines.
 reports   What the agent that has it tells the requester.
 steps     The steps by which the requester's machine gives it to a single peer.
-goals     Turn a new goal into one.
 """

@@ -164,7 +164,6 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str) -> TurnBriefi
         request=turn.request_id,
         requests=keep_first("requests", list_open_requests(peer, turn), MAX_REQUESTS),
     )
-    briefing = confine_briefing(briefing, sight) if sight else briefing
     return _settle_background(peer, turn, given, briefing, subjects, sight)
 
 
@@ -176,9 +175,10 @@ def _settle_background(
     subjects: Sequence[str],
     sight: Sight | None,
 ) -> TurnBriefing:
-    """Add the memories, or for the repeat of a rejected turn remove all texts about other work."""
+    """Confine a briefing. Add the memories, or after a rejection remove all other work's texts."""
     from peer.agents.briefing.memories import add_memories
 
+    briefing = confine_briefing(briefing, sight) if sight else briefing
     attempts = peer.home[TurnStore].list_journal_turns(turn.journal_id)
     if any(cause.failures for cause in given) and any(each.is_rejected for each in attempts):
         return _count_showings(peer, remove_background(briefing))

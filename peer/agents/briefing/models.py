@@ -377,7 +377,7 @@ class TurnBriefing(JsonModel):
         held_calls: The agent's calls that wait for approval, those of this request first.
         mail_history: The first and the latest other mails in the threads of its request.
         goals: The signed goals.
-        idle_goals: In the lead's heartbeat, the ids of those on which no request is working.
+        idle_goals: In the lead's heartbeat, the ids of those that have no open work.
         values: The signed values.
         team: The trusted peers, the agents first.
         insights: The relevant and the new insights.

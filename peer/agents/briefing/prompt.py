@@ -437,7 +437,7 @@ def _format_standing_work(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[s
     elif is_heartbeat and not (briefing.idle_goals and run and run.set_by == "default"):
         yield "Do the regular work of your role."
     for goal_id in briefing.idle_goals:
-        yield f"No request is working on the goal {goal_id}."
+        yield f"You have no work under way for the goal {goal_id}."
     if briefing.idle_goals:
         yield "If a goal needs a further step, start it with its `goal`. Repeat no finished work."
     if briefing.offers:

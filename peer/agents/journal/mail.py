@@ -14,7 +14,7 @@ from functools import partial
 
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
 from peer.agents.journal.store import ITEM, JournalEntry, JournalStore
-from peer.agents.lead.repairs import find_repaired_request
+from peer.agents.turns.repairs import find_repaired_request
 from peer.agents.turns.requests import check_may_end
 from peer.agents.turns.store import Request, TurnRecord, TurnStore
 from peer.agents.turns.succession import may_be_begun

@@ -1,8 +1,5 @@
 """The agent that its owner has named to plan goals and to hear of trouble. It has no more rights.
 
-choice    Find it, or the agent that gets a goal in its place.
-review    The goals that its heartbeat reviews.
-troubles  The deaths, stops, failures and stalls in its team.
-notes     Its host's note about those.
-repairs   The request that a turn on such a note continues.
+choice  Find it, or the agent that gets a goal in its place.
+review  The goals that its heartbeat reviews.
 """

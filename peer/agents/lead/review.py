@@ -6,15 +6,20 @@ from contextlib import suppress
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.lead.choice import find_goal_agent, list_goal_agents
-from peer.agents.peers import open_host
-from peer.agents.requests.board import load_board
+from peer.agents.turns.states import load_state
+from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.home_peers import open_home_peer
 from soma_protocol.errors import HomeError
 
 
 def list_idle_goals(agent: LocalPeer) -> list[str]:
-    """Return the ids of the goals that are an agent's task, and on which no request is working."""
+    """Return the ids of the goals that are an agent's task, and that have no open work.
+
+    Its own request stays open while a step runs anywhere. The requests that others have made count
+    only on this machine.
+    """
     goals = get_authorization(agent).policy.goals
     is_lead = load_agent_config(agent.home).lead
     ids = [
@@ -25,8 +30,17 @@ def list_idle_goals(agent: LocalPeer) -> list[str]:
     ]
     if not ids:
         return []
-    requests = load_board(agent).requests
-    with suppress(HomeError), open_host(agent) as host:  # It also sees the teammates' requests.
-        requests += load_board(host).requests
-    active = {each.goal for each in requests if each.state != "failed" and not each.is_cancelling}
+    active: set[str] = set()
+    for name in {agent.name, *list_goal_agents(agent, ids[0])}:
+        with suppress(HomeError), open_home_peer(agent, agent.full_address(name)) as member:
+            active |= _list_served_goals(member) if member else set()
     return [goal_id for goal_id in ids if goal_id not in active]
+
+
+def _list_served_goals(agent: LocalPeer) -> set[str]:
+    store = agent.home[TurnStore]
+    return {
+        request.goal
+        for request in store.list_open_requests(-1)
+        if request.goal and load_state(agent, request.id) != "failed"
+    }

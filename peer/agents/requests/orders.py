@@ -14,7 +14,6 @@ from typing import Literal, NamedTuple
 from peer.agents.assignments.answers import list_received_answer
 from peer.agents.assignments.steps import control_assignment
 from peer.agents.journal.replay import find_calling_turn
-from peer.agents.lead.repairs import find_parent_id, is_hosts_note, record_cancelled_step
 from peer.agents.request_summaries import RequestSummary
 from peer.agents.requests.board import find_holder, find_request
 from peer.agents.requests.records import list_own_agents
@@ -22,6 +21,7 @@ from peer.agents.requests.signals import follow_assignments
 from peer.agents.runner.control import control_request
 from peer.agents.status import open_local_agents
 from peer.agents.turns.causes import collect_causes
+from peer.agents.turns.repairs import find_parent_id, is_hosts_note, record_cancelled_step
 from peer.agents.turns.requests import check_may_end
 from peer.agents.turns.store import Request, TurnStore
 from peer.bus.mail.attachments import AttachmentSource

@@ -12,7 +12,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.agents.lead.repairs import find_parent_id, find_waiting_input, is_hosts_note, is_repairing
+from peer.agents.turns.repairs import (
+    find_parent_id,
+    find_waiting_input,
+    is_hosts_note,
+    is_repairing,
+)
 from peer.agents.turns.states import MAX_CHAIN_TURNS, TRANSITIONS, apply_event
 from peer.agents.turns.store import Cause, TurnStore
 from peer.agents.turns.succession import mark_first_run

@@ -236,7 +236,7 @@ KNOWN_GOALS = TextKey("known_goals")  # The goals that are not new: `ID=DIGEST`,
 GOAL_DOCUMENTS = TextKey("goal_documents")  # A hash of the documents and leads at that time.
 WATCHER = KeyFamily(TextKey, "watcher")  # The last signal, by a request's id and an address.
 
-# Owned by peer.agents.lead.
+# Owned by peer.agents.oversight and peer.agents.turns.repairs.
 LEAD_NOTE = TextKey("lead_note")  # As JSON, the last note's time and the troubles that it has told.
 LEAD_NOTE_INPUTS = TextKey("lead_note_inputs")  # Their hash, and the time of the next look or 0.
 REPAIRED_REQUEST = TextKey(

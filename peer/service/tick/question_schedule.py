@@ -94,7 +94,7 @@ def update_assignments(peer: LocalPeer) -> None:
     """Give the lead its goals and notes, and take every step that has become possible."""
     home, is_agent = peer.home, is_agent_home(peer.home)
     if not is_agent and home.state.get(state_keys.GOAL_DOCUMENTS) != _hash_goal_inputs(peer):
-        from peer.agents.assignments.goals import assign_new_goals
+        from peer.agents.oversight.goals import assign_new_goals
 
         with home.transaction():
             assign_new_goals(peer)
@@ -124,7 +124,7 @@ def _update_lead_note(peer: LocalPeer) -> None:
     inputs = _hash(deaths, _hash_inputs(peer)) if has_signs else "-"
     stored, due_ms = (home.state.get(state_keys.LEAD_NOTE_INPUTS) or "- 0").split()
     if stored != inputs or 0 < int(due_ms) <= peer.clock.wall_ms():
-        from peer.agents.lead.notes import send_note
+        from peer.agents.oversight.notes import send_note
 
         next_ms = send_note(peer)
         with home.transaction(durable=False):

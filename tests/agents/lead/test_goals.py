@@ -69,7 +69,7 @@ def test_only_the_lead_reviews_a_goal_and_only_without_open_work(make_team, has_
         team.run()
     team.run(2, 4 * HOUR_MS)
     assert count_turns(team) == [0, 1 if has_open_work else 2]
-    assert ("No request is working on the goal launch" in team.prompts["bob"][-1]) != has_open_work
+    assert ("no work under way for the goal launch" in team.prompts["bob"][-1]) != has_open_work
 
 
 @pytest.mark.parametrize("squad", [(), ("squad/dev",)], ids=["guest", "colleague"])

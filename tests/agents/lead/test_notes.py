@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer import Turn
-from peer.agents.lead import notes
+from peer.agents.oversight import notes
 from peer.agents.requests.orders import give_order
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.interfaces.views.action_items import list_action_items

@@ -11,8 +11,8 @@ import json
 from collections.abc import Sequence
 
 from peer.agents.lead.choice import list_leads
-from peer.agents.lead.repairs import NOTE_PROGRAM
-from peer.agents.lead.troubles import Trouble, list_troubles, read_status
+from peer.agents.oversight.troubles import Trouble, list_troubles, read_status
+from peer.agents.turns.repairs import NOTE_PROGRAM
 from peer.bus.health.liveness import list_confirmed_deaths
 from peer.bus.mail.hooks import SenderFields
 from peer.bus.mail.send import ItemOptions, compose_item
