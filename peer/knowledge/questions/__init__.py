@@ -1,9 +1,8 @@
-"""Questions: matching them with stored insights, and routing them to one agent at a time.
+"""Questions: matching them with stored insights, and following their research.
 
-- `asking` publishes a question, after looking for matches in the asker's own home.
+- `asking` stores a question's later findings. `peer.agents.teammates` publishes and routes it.
 - `lookup` finds the insights that match a question.
 - `history` derives a question's state from the stored items.
-- `routing` chooses the peer whose agent should research a question.
 - `linked` and `findings` read the results of a question that has left its cluster.
 - `track_record` ranks peers by their results in similar work.
 
