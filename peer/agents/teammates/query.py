@@ -86,7 +86,7 @@ def list_whole_team(agent: LocalPeer) -> list[Teammate]:
 
 
 def _describe_person(name: str) -> Teammate:
-    fields = {"is_agent": False, "state": "unknown", "reputation": 0.5, "record": []}
+    fields: Row = {"is_agent": False, "state": "unknown", "reputation": 0.5, "record": []}
     return hide_work(Teammate(name=name, kind="person", role=_COLLEAGUE, **fields))
 
 

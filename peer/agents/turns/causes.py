@@ -102,7 +102,7 @@ def _needs_approval(peer: LocalPeer, message: StoredMessage) -> bool:
     senders = build_classifier(peer).senders
     if not senders.accepts_sender(message.author, message.id):
         return True
-    return senders.outlet.awaits_approval(message.id)
+    return senders.outlet.awaits_approval(message.author, message.id)
 
 
 def is_cancelled_question(peer: LocalPeer, question_id: str) -> bool:

@@ -84,6 +84,6 @@ def add_pools(peer: LocalPeer, listing: MemberListing) -> None:
             left=False,
             reputation=None,
         )
-        fields = {"kind": "pool", "engines": None, "work": [], "pool": pool}
+        fields: Row = {"kind": "pool", "engines": None, "work": [], "pool": pool}
         listing.rows.append(summary.to_json() | fields)
     listing.notes.extend(format_pools(pools, "pool "))

@@ -38,7 +38,7 @@ from peer.home.config import settings
 from peer.home.encryption.keyring import find_cluster_key, get_writing_key
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.departure import DEPARTURE_REASON
-from peer.interfaces.views.network import list_members
+from peer.interfaces.operations.member.list import show_members
 from peer.interfaces.views.spending import collect_usage
 from peer.membership.stewards.halts import sign_halt
 from peer.membership.stewards.squads import update_squad
@@ -197,7 +197,8 @@ def test_pool_reports_a_silent_coordinator_until_another_is_named(pool: PoolSqua
 @pytest.mark.costly
 def test_member_list_has_one_row_for_a_pool(pool: PoolSquad) -> None:
     worker = pool.add_worker()
-    [row] = [row for row in list_members(pool["core"]).rows if "pool" in row]
+    rows: Any = show_members.run(pool["core"], {}).json
+    [row] = [row for row in rows if "pool" in row]
     assert (row["name"], row["state"], row["pool"]["workers"]) == ("ci", "alive", [worker.name])
 
 
