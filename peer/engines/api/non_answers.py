@@ -58,11 +58,14 @@ class SentText:
         is_placeholder = bool(lines) and all(map(self._is_placeholder, lines))
         return is_placeholder or bool(parse_calls(text, self._tool_names))
 
-    def is_copy(self, text: str) -> bool:
-        """Return whether a text has only lines of the prompt, and shows a part of its frame."""
+    def is_copy(self, text: str, *, may_quote: bool = False) -> bool:
+        """Return whether a text has only lines of the prompt, and shows a part of its frame.
+
+        With `may_quote`, the margins alone do not count, because Markdown quotes in the same way.
+        """
         lines = _split_lines(text)
         frame, content, bare_content = self._lines
-        has_frame, is_all_marked = False, bool(lines)
+        has_frame, is_all_marked = False, bool(lines) and not may_quote
         for line in lines:
             bare = _remove_decoration(line)
             # An earlier copy of the frame does not turn it into content, but headings are common.
@@ -126,6 +129,8 @@ class SentText:
             return False
         label = _CALL_LABEL.match(bare)
         name = _NAME.match(bare, label.end() if label else 0)
+        if name and label and match and match[0].startswith("{"):  # Whatever the tool.
+            return True
         if name is None or name[1] not in self._tool_names:
             return False
         return not name["rest"] or bool(label and match)

@@ -16,6 +16,8 @@ from peer.agents.runner.engine.engine_steps import EngineSteps
 from peer.agents.runner.engine.tool_journal import ToolJournal
 from peer.agents.turns.limits import compute_turn_limits
 from peer.agents.turns.store import TurnResult, TurnStore
+from peer.engines.api.history import Message
+from peer.engines.api.non_answers import SentText
 from peer.engines.file_names import AGENT_LOGIN
 from peer.engines.interface.engine import DeferringEngine, EngineEvent, EngineRequest
 from peer.engines.json_fields import clean_text
@@ -53,6 +55,7 @@ MAX_RETRY_MS = 20_000
 _BUDGET_GRACE_MS = 1_000  # Some programs report their usage just before their answer.
 _MAX_RESULT_CHARS = 1_000  # Of a tool's result in the log.
 _UNPARSED_CALL = "its model wrote a tool call as text, so that was not run; try another model"
+_COPY = "its model only copied its briefing; try another model"
 _RESUMED = (
     "Your turn was interrupted, and continues now. Below is its current briefing. Do not repeat"
     " anything that is already done."
@@ -319,9 +322,17 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             event = replace(event, answer=self._turn.steering.join_answers(self._answers))
         # A model may take the text beside its last call for its answer, and then say nothing.
         answer = event.question or event.answer or self._last_message
-        if not event.error and find_unparsed_call(answer, {}) is not None:
-            return replace(event, answer="", error=_UNPARSED_CALL)
+        if not event.error and (mistake := self._find_mistake(answer)):
+            return replace(event, answer="", error=mistake, error_kind="unusable")
         return replace(event, answer="\n\n".join([*self._unsent_asides, answer]))
+
+    def _find_mistake(self, answer: str) -> str:
+        """Return why a text is no answer, or "". A program cannot be asked to correct it."""
+        request = Message("user", self._prompt.request)
+        sent = SentText(self._prompt.instructions, [request], (), is_task=False)
+        if find_unparsed_call(answer, {}) is not None or sent.is_stand_in(answer):
+            return _UNPARSED_CALL
+        return _COPY if sent.is_copy(answer, may_quote=True) else ""
 
     def _pass_on_aside(self, text: str) -> None:
         """Send an aside to the owner, or else keep it for the answer."""

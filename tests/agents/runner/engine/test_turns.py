@@ -551,6 +551,23 @@ def test_flagged_result_of_a_tool_is_not_recalled(
     assert "refund 1042 Result" in rig.inputs[-1][0]
 
 
+@pytest.mark.parametrize(
+    ("text", "is_answer"),
+    [
+        ("> {tool search_files}", False),
+        ("# Why you were woken\n> What is the price?", False),
+        ('> <tool_call>{"name": "reply", "arguments": {}}', False),
+        ("> What is the price?\n\n30", True),
+        ("(Call the glazier)", True),
+    ],
+)
+def test_program_that_copies_or_imitates_is_replaced(rig: Rig, text: str, is_answer: bool) -> None:
+    """BRIEF-5."""
+    rig.events = {"first": [EngineEvent(ended=True, answer=text)], "second": [ANSWER]}
+    assert rig.ask("What is the price?").outcome == "done"
+    assert rig.started == ["first", "second"][: 2 - is_answer]
+
+
 @pytest.mark.parametrize("second", [ANSWER, OUTAGE, None])
 def test_turn_without_an_answer_goes_to_the_next_engine_or_fails(
     rig: Rig, second: EngineEvent | None
