@@ -229,11 +229,16 @@ def _has_idle_goal(peer: LocalPeer) -> bool:
 def _has_new_offer(peer: LocalPeer) -> bool:
     if not statistics.has_unsettled_assignment(peer.home.db):
         return False
-    from peer.agents.assignments.listings import list_offers
+    from peer.bus.mail.assignments import AssignmentStore, is_offered_here
+    from peer.trust.policy import build_classifier
 
     causes = peer.home[TurnStore].list_history("routine", f"{HEARTBEAT}/")
     last_ms = max((cause.added_at for cause in causes if cause.is_served), default=0)
-    return any(offer.updated_at >= last_ms for offer in list_offers(peer))
+    return any(
+        is_offered_here(peer, offer) and build_classifier(peer).accepts(offer.requester)
+        for offer in peer.home[AssignmentStore].list_open()
+        if offer.updated_at >= last_ms and not offer.is_claimed
+    )
 
 
 def _list_idle_heartbeats(peer: LocalPeer) -> list[int]:
