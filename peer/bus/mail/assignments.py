@@ -20,9 +20,9 @@ from peer.home.text import truncate
 from peer.trust.governance.squads import list_memberships
 from peer.trust.policy import Action, build_classifier
 from soma_protocol import limits
-from soma_protocol.messages import AssignmentState, Item, Question
+from soma_protocol.messages import AssignmentState, Body, Item, Question
 from soma_protocol.page import ALL
-from soma_protocol.records import NamedTuple, record
+from soma_protocol.records import NamedTuple, record, replace
 
 UNASSIGNED = "unassigned"  # The state of the item while the question has no assignee.
 FINISHED_STATES = ("done", "failed", "cancelled")
@@ -66,6 +66,10 @@ class Terms:
     def after_ids(self) -> tuple[str, ...]:
         """The ids of the requests in `after`."""
         return tuple(each.id for each in self.after)
+
+    def name_dependencies(self, questions: Sequence[Body]) -> list[Body]:
+        """Return some questions with `after`, so that their recipient waits for the answers."""
+        return [replace(question, after=self.after_ids or None) for question in questions]
 
 
 class Assignment(NamedTuple):

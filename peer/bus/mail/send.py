@@ -384,8 +384,7 @@ def send_items(
                     return report_duplicate(peer, addresses, action.earlier_ids)
                 options, bodies = _apply_action(options, action, priority), action.bodies
                 record_ids = partial(action.record, record_ids)
-            if terms and terms.after:
-                bodies = [replace(body, after=terms.after_ids) for body in bodies]
+            bodies = terms.name_dependencies(bodies) if terms else bodies
             if ALL in addresses:
                 options = replace(options, restriction=_choose_restriction(peer, bodies, re))
             composed = _compose_all(peer, recipients, bodies, options, encrypt=encrypt)
