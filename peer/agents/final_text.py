@@ -28,6 +28,7 @@ from peer.agents.journal.store import ITEM, NOTICE, JournalStore
 from peer.agents.peers import find_owner
 from peer.agents.turns import causes
 from peer.agents.turns.limits import find_obstacle
+from peer.agents.turns.markers import UNKNOWN, is_silent, is_unknown, remove_markers
 from peer.agents.turns.requesters import find_asking_message, is_still_served
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import queue_reply
@@ -50,18 +51,9 @@ from soma_protocol.messages import Answer, Body, Completion, Note, build_item
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
-NO_REPLY = "NO_REPLY"
-HEARTBEAT_OK = "HEARTBEAT_OK"  # OpenClaw's checklists ask for this instead.
-UNKNOWN = "UNKNOWN"  # It passes on a question to the whole team.
-
 MAX_LINKED_ANSWER_BYTES = 8_000
 _REPORT_DELAY_MS = 60_000  # For the next turn to report a refused call together with its answer.
 _ID = re.compile("[a-z2-7]{8,26}")
-_MARKUP = " \t\r\n.*_`\"'"  # A model may put these around such a word.
-# Code is matched first, and kept.
-_MARKER_LINE = (
-    r"(?ms)(?P<code>```.*?(?:```|\Z))|^[ \t]*+[*_`]{0,2}(?:WORDS)[*_`.]{0,3}[ \t\r]*+$\n?"
-)
 
 
 class Reader(NamedTuple):
@@ -249,27 +241,10 @@ def settle_other_questions(peer: LocalPeer, reader: Reader, requests: Sequence[C
             queue_reply(peer, message, Completion())
 
 
-def is_silent(text: str) -> bool:
-    """Return whether a final text says that there is nothing to send."""
-    return not text.strip() or text.strip(_MARKUP) in (NO_REPLY, HEARTBEAT_OK)
-
-
-def remove_markers(text: str, words: Sequence[str] = (NO_REPLY, HEARTBEAT_OK)) -> str:
-    """Remove each reserved word that is alone on its line, outside a text's code (BRIEF-5).
-
-    A text that consists of such words becomes the first of them.
-    """
-    if not (found := [word for word in words if word in text]):
-        return text
-    pattern = re.compile(_MARKER_LINE.replace("WORDS", "|".join(found)))
-    rest = pattern.sub(lambda match: match["code"] or "", text)
-    return text if rest == text else rest.strip() or min(found, key=text.index)
-
-
 def extract_linked_answer(text: str) -> str:
     """Return the answer in a restricted turn's final text, or "" if it declines."""
     text = remove_markers(text, [UNKNOWN])
-    is_declined = is_silent(text) or text.strip(_MARKUP) == UNKNOWN
+    is_declined = is_silent(text) or is_unknown(text)
     return "" if is_declined else fit_text(trim_text(text), MAX_LINKED_ANSWER_BYTES)
 
 
@@ -286,9 +261,8 @@ def _choose_body(
     question = reader.question
     is_to_team = question is not None and question.audience == ALL
     text = remove_markers(text, [UNKNOWN]) if is_to_team else text  # Elsewhere it is a word.
-    word = text.strip(_MARKUP)
     text = fit_text(trim_text(text))
-    is_dropped = is_silent(text) or (is_to_team and word == UNKNOWN)
+    is_dropped = is_silent(text) or (is_to_team and is_unknown(text))
     if not (is_dropped or report.entries):
         is_dropped = _was_sent(peer, turn, reader, text, is_progress=is_waiting)
     if is_waiting:

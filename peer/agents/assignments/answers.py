@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from peer.agents.final_text import UNKNOWN, is_silent, remove_markers
 from peer.agents.turns.causes import get_text
+from peer.agents.turns.markers import is_silent, is_unknown
 from peer.agents.turns.store import Request, TurnStore
 from peer.bus.mail.attachments import (
     AttachmentSource,
@@ -46,8 +46,8 @@ def _is_part_of_answer(message: StoredMessage) -> bool:
     head = load_readable_head(message)
     if head is None or head.auto or head.is_progress or head.kind not in (Note.kind, Answer.kind):
         return False
-    text = remove_markers(get_text(message), [UNKNOWN])
-    return bool(head.attachments) or not (is_silent(text) or text == UNKNOWN)
+    text = get_text(message)
+    return bool(head.attachments) or not (is_silent(text) or is_unknown(text))
 
 
 def list_given_answer(agent: LocalPeer, request: Request) -> list[StoredMessage]:

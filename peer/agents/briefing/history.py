@@ -15,9 +15,9 @@ from peer.agents.briefing.models import (
     TurnMemory,
     TurnMessage,
 )
-from peer.agents.final_text import is_silent
 from peer.agents.journal.descriptions import format_action
 from peer.agents.routines.status import format_local_time
+from peer.agents.turns.markers import is_silent
 from peer.agents.turns.store import TurnRecord
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line

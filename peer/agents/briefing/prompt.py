@@ -40,13 +40,13 @@ from peer.agents.connections.transport import Call
 from peer.agents.definition.config import HEARTBEAT, AgentConfig, Connection, load_agent_config
 from peer.agents.definition.directory import find_notes
 from peer.agents.definition.rules import describe_rule
-from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN
 from peer.agents.journal.descriptions import QuotedMessage
 from peer.agents.routines.status import RoutineStatus, format_local_time, format_routine
 from peer.agents.snapshots.changes import FileNotice
 from peer.agents.teammates.formatting import format_teammate
 from peer.agents.teammates.models import is_owners_machine
 from peer.agents.turns.hooks import TurnHooks, list_sections
+from peer.agents.turns.markers import HEARTBEAT_OK, NO_REPLY, UNKNOWN
 from peer.agents.workspace.store import ProposedChange
 from peer.bus.mail.exports import list_linked_clusters, may_quote_mail
 from peer.home.agent_facts import load_turn_origin

@@ -23,8 +23,8 @@ from peer.agents.briefing.models import (
 from peer.agents.briefing.prompt import format_insight
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import ANSWER_INSTRUCTIONS, read_answer_file
-from peer.agents.final_text import UNKNOWN
 from peer.agents.turns.causes import get_text
+from peer.agents.turns.markers import UNKNOWN
 from peer.agents.turns.store import TurnRecord
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector

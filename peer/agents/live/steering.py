@@ -17,11 +17,12 @@ from threading import Condition
 from peer.agents.briefing.builder import load_messages
 from peer.agents.briefing.prompt import format_steering
 from peer.agents.definition.config import load_agent_config
-from peer.agents.final_text import find_reader, is_silent, remove_markers
+from peer.agents.final_text import find_reader
 from peer.agents.journal.store import STEERING, JournalStore
 from peer.agents.replication.machines import list_other_machines
 from peer.agents.routines.engines import find_routine_engines
 from peer.agents.turns import causes
+from peer.agents.turns.markers import is_silent, remove_markers
 from peer.agents.turns.requests import move_input
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import Cause, Request, TurnRecord, TurnStore

@@ -22,7 +22,6 @@ from peer.agents.connections.store import CallStore
 from peer.agents.final_text import (
     extract_linked_answer,
     find_reader,
-    remove_markers,
     remove_own_ids,
     report_refusals,
     send_final_text,
@@ -37,6 +36,7 @@ from peer.agents.routines.store import RoutineStore
 from peer.agents.turns import causes, linked, outcomes
 from peer.agents.turns.cancellation import drop_outcomes
 from peer.agents.turns.limits import PAUSED_BY_USER, find_obstacle, list_due_causes
+from peer.agents.turns.markers import remove_markers
 from peer.agents.turns.requests import find_replied_request, move_input, open_request, sort_queue
 from peer.agents.turns.sight import confine_request
 from peer.agents.turns.states import apply_event

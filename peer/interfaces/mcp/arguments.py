@@ -18,6 +18,7 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin
 from soma_protocol.errors import UsageError
 
 Json = dict[str, Any]
+_ONE_OR_SEVERAL = ("after",)  # The lists whose only item may be given as text.
 _TYPE_NAMES: Mapping[object, str] = {
     str: "string",
     int: "integer",
@@ -61,8 +62,7 @@ def _describe_type(annotation: object) -> Json:
 def read_arguments(schema: Json, given: Json) -> Json:
     """Return a call's arguments with the types of a schema from `build_schema`.
 
-    Null selects the default. A value that the model has written as text is decoded, and any other
-    text stands for a list of one.
+    Null selects the default. A value that the model has written as text is decoded.
 
     Raises:
         UsageError: An argument is unknown, missing or invalid.
@@ -79,7 +79,7 @@ def read_arguments(schema: Json, given: Json) -> Json:
 
 def _read_value(name: str, schema: Json, value: Any) -> Any:
     kind = schema["type"]
-    if isinstance(value, str) and kind == "array" and not value.lstrip().startswith("["):
+    if name in _ONE_OR_SEVERAL and kind == "array" and isinstance(value, str) and "[" not in value:
         value = [value] if value else []
     if isinstance(value, str) and kind != "string":
         with suppress(RecursionError, ValueError):

@@ -16,8 +16,8 @@ from typing import Any, Literal
 from peer.agents.briefing.models import decode_briefing
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.files import save_to_inputs
-from peer.agents.final_text import NO_REPLY
 from peer.agents.turn import Turn
+from peer.agents.turns.markers import NO_REPLY
 from peer.agents.turns.senders import list_unaccepting
 from peer.bus.mail.exports import list_linked_clusters, may_quote_mail, name_readers
 from peer.bus.mail.knowledge_bodies import add_local_topic

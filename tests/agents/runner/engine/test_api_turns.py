@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.agents.final_text import HEARTBEAT_OK, NO_REPLY, UNKNOWN
+from peer.agents.turns.markers import HEARTBEAT_OK, NO_REPLY, UNKNOWN
 from peer.engines.api.agent import NO_ACTION_REMARK
 from peer.engines.api.history import Message, SessionLog, ToolCall
 from peer.engines.api.tools import ToolResult
