@@ -61,9 +61,7 @@ LAST_BRIDGE = KeyFamily(TextKey, "last_bridge")  # By the remote peer whose mail
 LAST_RESTRICTED_ROW_ID = IntKey("last_restricted_row_id")  # Of the local peer's items.
 COPY_STAMP = TextKey("copy_stamp")  # A hash of the facts by which a tick last queued copies.
 COPY_POSITION = KeyFamily(TextKey, "copy_position")  # By reader: a stamp and a row id.
-BACKFILLED_AGENTS = TextKey(
-    "backfilled_agents"
-)  # Hosted agents that got copies.
+BACKFILLED_AGENTS = TextKey("backfilled_agents")  # Hosted agents that got copies.
 LATEST_COPY_AT = KeyFamily(IntKey, "latest_copy_at")  # By reader and restriction: an item's time.
 
 # Owned by peer.trust.audiences.

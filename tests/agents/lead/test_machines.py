@@ -23,7 +23,7 @@ def add_goal(agency: Agency) -> str:
 def ask(turn: Turn, to: str, text: str, after: str = "") -> str:
     """Ask as a model does, and return the ID that the tool has named."""
     result = " ".join(turn_tools.send_message(turn.peer, to, text, after=(*after.split(),)))
-    return re.findall(r"\b[a-z2-7]{8}\b", result.replace("question", ""))[0]
+    return str(re.findall(r"\b[a-z2-7]{8}\b", result.replace("question", ""))[0])
 
 
 @pytest.mark.parametrize("cancels_first", [True, False])

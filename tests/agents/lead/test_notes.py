@@ -23,7 +23,7 @@ def answer(_turn: Turn) -> str:
 
 @pytest.fixture
 def team(make_team) -> Team:
-    team = make_team(boss=answer, ann=fail)
+    team: Team = make_team(boss=answer, ann=fail)
     team.configure("boss", lead=True)
     team.run()
     return team
@@ -105,11 +105,12 @@ def test_lead_that_is_woken_as_the_requester_gets_no_note_too(team: Team) -> Non
 def test_three_failed_turns_raise_a_warning_that_wakes_nobody_and_ends(make_team, ending) -> None:
     """ASSIGN-9."""
 
+    team = make_team(ann=fail, bob=answer)
+
     def list_warnings() -> list[str]:
         items = list_action_items(team["core"], offline=True)
         return [item.severity for item in items if "ann is degraded" in item.text]
 
-    team = make_team(ann=fail, bob=answer)
     team.api().send("ann", "Work.", kind="question")
     team.run(2)
     assert list_warnings() == []

@@ -216,7 +216,7 @@ class _EngineChain:
 
     def run(self) -> TurnResult:
         """Return the result of the first engine that works, or the reasons why none does."""
-        failures = []
+        failures: list[TurnResult] = []
         for result in self._try_engines():
             if not (result.is_unavailable or result in self._non_answers):
                 # An answer for a linked cluster passes over some engines that work.
