@@ -27,6 +27,7 @@ _SENDING_TOOLS = (
     *("finish", "ask_submitter", "add_routine"),
 )
 _QUOTED = re.compile(r"([|>])(?: (.*))?")
+_HEADING = re.compile(r"^# (.+)$", re.MULTILINE)
 _QUESTION = re.compile(r"^Question \w{8} from .*:\n((?:> .*\n?)+)", re.MULTILINE)
 _RECORD_LABEL = re.compile(r"(?:Message |Reply |Sent \w+ )?[a-z2-7]{8} (?:from|to) [^:]+: ")
 _BRACKETS = re.compile(r"[\[{<(]++/?(.*[^\]}>)/])/?[\]}>)]++\.?")
@@ -78,6 +79,23 @@ class SentText:
             else:
                 return False
         return has_frame or is_all_marked
+
+    def remove_continuation(self, text: str) -> str:
+        """Return a text without the further prompt that a model has written after its answer.
+
+        That begins with the heading of the prompt's last section, or with another heading and a
+        further line of the frame. A code block may show the prompt on purpose.
+        """
+        frame = self._lines[0]
+        last_heading = _HEADING.findall(self._prompts[-1])[-1:]
+        for match in _HEADING.finditer(text):
+            following = _normalize(text[match.end() :].lstrip().partition("\n")[0])
+            is_frame = match[1] in frame and " " in following and following.lstrip("# ") in frame
+            if (is_frame or [match[1]] == last_heading) and text.count(
+                "```", 0, match.start()
+            ) % 2 == 0:
+                return text[: match.start()].rstrip()
+        return text
 
     def is_question(self, text: str) -> bool:
         """Return whether a text is the whole of a question that the model is to answer."""

@@ -93,6 +93,14 @@ def _select_tools(turn: RunningTurn) -> list[str]:
     ]
 
 
+def _find_mistake(sent: SentText, text: str) -> str:
+    """Return why an engine's final text is no answer, or ""."""
+    answer = sent.remove_continuation(text)
+    if find_unparsed_call(answer, {}) is not None or sent.is_stand_in(answer):
+        return _UNPARSED_CALL
+    return _COPY if (text and not answer) or sent.is_copy(answer, may_quote=True) else ""
+
+
 class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
     """The run of one engine in a turn.
 
@@ -322,17 +330,12 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             event = replace(event, answer=self._turn.steering.join_answers(self._answers))
         # A model may take the text beside its last call for its answer, and then say nothing.
         answer = event.question or event.answer or self._last_message
-        if not event.error and (mistake := self._find_mistake(answer)):
-            return replace(event, answer="", error=mistake, error_kind="unusable")
-        return replace(event, answer="\n\n".join([*self._unsent_asides, answer]))
-
-    def _find_mistake(self, answer: str) -> str:
-        """Return why a text is no answer, or "". A program cannot be asked to correct it."""
         request = Message("user", self._prompt.request)
         sent = SentText(self._prompt.instructions, [request], (), is_task=False)
-        if find_unparsed_call(answer, {}) is not None or sent.is_stand_in(answer):
-            return _UNPARSED_CALL
-        return _COPY if sent.is_copy(answer, may_quote=True) else ""
+        if not event.error and (mistake := _find_mistake(sent, answer)):
+            return replace(event, answer="", error=mistake, error_kind="unusable")
+        answer = sent.remove_continuation(answer)
+        return replace(event, answer="\n\n".join([*self._unsent_asides, answer]))
 
     def _pass_on_aside(self, text: str) -> None:
         """Send an aside to the owner, or else keep it for the answer."""

@@ -568,6 +568,22 @@ def test_program_that_copies_or_imitates_is_replaced(rig: Rig, text: str, is_ans
     assert rig.started == ["first", "second"][: 2 - is_answer]
 
 
+@pytest.mark.parametrize(
+    ("rest", "is_kept"),
+    [
+        ("# Why you were woken\n\nQuestion 1e3a5f9b from your owner:\n> And a pot?", False),
+        ("# Your task\n\n# Why you were woken\n> And a pot?", False),
+        ("# Your task\nOrder one today.", True),
+        ("```\n# Why you were woken\n```", True),
+    ],
+)
+def test_invented_briefing_after_an_answer_is_removed(rig: Rig, rest: str, is_kept: bool) -> None:
+    """BRIEF-5."""
+    text = f"It costs 30 euros.\n\n{rest}"
+    rig.events = {"first": [EngineEvent(ended=True, answer=text)]}
+    assert rig.ask("What is the price?").summary == (text if is_kept else "It costs 30 euros.")
+
+
 @pytest.mark.parametrize("second", [ANSWER, OUTAGE, None])
 def test_turn_without_an_answer_goes_to_the_next_engine_or_fails(
     rig: Rig, second: EngineEvent | None
