@@ -59,10 +59,10 @@ if TYPE_CHECKING:
     from peer.interfaces.views.models import Goal as Goal
     from peer.interfaces.views.models import Neighbour as Neighbour
     from peer.interfaces.views.models import Status as Status
+    from peer.knowledge.insights.curation.caveats import Objection as Objection
     from peer.knowledge.insights.models import ItemReference as ItemReference
     from peer.knowledge.insights.recall import RecallHit as RecallHit
     from peer.knowledge.insights.recall import RecallResult as RecallResult
-    from peer.knowledge.objections import Objection as Objection
     from peer.simulation.results import SimulationResult as SimulationResult
     from peer.simulation.results import SimulationSeries as SimulationSeries
     from peer.simulation.scenario import AgentGroup as AgentGroup
@@ -93,7 +93,7 @@ _MODULES = {
     "peer.agents.journal.descriptions": ("JournalAction", "QuotedMessage"),
     "peer.knowledge.insights.models": ("ItemReference",),
     "peer.knowledge.insights.recall": ("RecallHit", "RecallResult"),
-    "peer.knowledge.objections": ("Objection",),
+    "peer.knowledge.insights.curation.caveats": ("Objection",),
     "peer.agents.requests.submission": ("Claim",),
     "peer.agents.request_summaries": ("RequestSummary", "Wait"),
     "peer.agents.status": ("AgentSummary",),

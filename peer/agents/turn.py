@@ -46,7 +46,7 @@ from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller, refuse_restrict
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.text import TypedRow, format_timestamp
-from peer.knowledge.objections import Objection
+from peer.knowledge.insights.curation.caveats import Objection
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.secret_screening import refuse_secrets
 from soma_protocol.errors import HumanNeededError, UsageError

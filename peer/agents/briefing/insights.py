@@ -19,12 +19,12 @@ from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
 from peer.knowledge.hooks import MAX_SHOWN_CHARS, open_similarity
 from peer.knowledge.insights import relevance
+from peer.knowledge.insights.curation.caveats import Objection, append_objections
 from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.ranking import normalise_text
 from peer.knowledge.insights.search import InsightSearch, select_matches
 from peer.knowledge.insights.trust import record_linked_input
 from peer.knowledge.insights.visibility import is_external
-from peer.knowledge.objections import Objection, append_objections
 from peer.knowledge.settings import MEMORY
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import KnowledgeIndex

@@ -18,7 +18,7 @@ from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.store import LINKED
 from peer.agents.workspace.store import ProposedChange
 from peer.home.text import JsonModel, Row, TypedRow, convert_nested_rows, convert_rows
-from peer.knowledge.objections import Objection
+from peer.knowledge.insights.curation.caveats import Objection
 from soma_protocol.records import field_names, record
 
 

@@ -55,7 +55,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.text import Row, format_insight_time, format_usd, one_line, truncate
 from peer.home.untrusted import quote_request, quote_untrusted
-from peer.knowledge.objections import append_objections
+from peer.knowledge.insights.curation.caveats import append_objections
 from peer.trust.policy import build_classifier
 from soma_protocol.page import ALL
 from soma_protocol.records import replace

@@ -15,12 +15,12 @@ from itertools import takewhile
 from peer.coding.lessons.triggers.paths import is_literal, list_cited_paths
 from peer.home.repository import identify_repository, query_git
 from peer.home.text import format_timestamp, one_line
-from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace
 
 MAX_COMMITS = 1_000  # Along first parents, so a merged branch counts as one.
 MAX_REPORTED_PATHS = 3
+_MAX_SCANNED_CHARS = 4_000  # Of an insight, for paths.
 _MAX_RENAMES = 10
 _MAX_SHOWN_PATH_CHARS = 120
 _GIT_TIMEOUT_S = 1.5
@@ -66,7 +66,7 @@ class FileHistory:
     def list_removed(self, insight: Insight) -> list[RemovedPath]:
         """Return the first few removed paths that an insight cites or is limited to."""
         globs = insight.triggers.paths if insight.triggers else ()
-        cited = [*list_cited_paths(insight.text[:MAX_INSIGHT_CHARS]), *globs]
+        cited = [*list_cited_paths(insight.text[:_MAX_SCANNED_CHARS]), *globs]
         paths = list(dict.fromkeys(filter(None, map(_get_literal_prefix, cited))))
         if insight.repository is None:
             # A name such as `setup.py` in general advice does not mean this repository's file.

@@ -10,6 +10,7 @@ from collections import defaultdict
 from peer.agents.definition.config import load_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, one_line
+from peer.knowledge.insights.curation.caveats import append_objections
 from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.relevance import (
     RelevantInsight,
@@ -17,7 +18,6 @@ from peer.knowledge.insights.relevance import (
     list_best_supported_insights,
 )
 from peer.knowledge.insights.trust import has_linked_input
-from peer.knowledge.objections import append_objections
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.index import KnowledgeIndex
 from peer.trust.policy import list_writers

@@ -12,7 +12,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import TypedRow, format_insight_time, one_line
 from peer.home.untrusted import quote_untrusted
-from peer.knowledge.objections import Objection, append_objections
+from peer.knowledge.insights.curation.caveats import Objection, append_objections
 from peer.knowledge.settings import MEMORY
 from peer.trust.policy import build_classifier
 

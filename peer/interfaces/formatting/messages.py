@@ -24,7 +24,7 @@ from peer.interfaces.formatting.output import (
 )
 from peer.interfaces.formatting.terminal import wrap_line
 from peer.knowledge.globs import prefix_scope
-from peer.knowledge.objections import describe_objection
+from peer.knowledge.insights.curation.caveats import describe_objection
 
 if TYPE_CHECKING:
     from peer.bus.mail.message import Message

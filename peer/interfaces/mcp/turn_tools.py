@@ -35,7 +35,7 @@ from peer.interfaces.mcp.runner import ToolHandler, check_range
 from peer.interfaces.operation import find_operation
 from peer.interfaces.operations.knowledge.add import describe_earlier_insights, describe_matches
 from peer.interfaces.operations.message.reply import reply as reply_operation
-from peer.knowledge.objections import append_objections
+from peer.knowledge.insights.curation.caveats import append_objections
 from peer.knowledge.questions.findings import is_searched_above
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import SomaError, UsageError

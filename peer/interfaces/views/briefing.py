@@ -24,7 +24,8 @@ from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.hooks import ViewHooks
 from peer.interfaces.views.sections import Entry, Section
-from peer.knowledge.insights.models import MAX_SUMMARY_CHARS, label_author
+from peer.knowledge.insights.beliefs import label_author
+from peer.knowledge.insights.models import MAX_SUMMARY_CHARS
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.questions.history import MAX_QUESTIONS, find_closed_ids
 from peer.knowledge.storage.graph import KnowledgeStore

@@ -23,11 +23,11 @@ from peer.interfaces.web.graphs import Drawing, Edge, Node, draw_graph
 from peer.interfaces.web.models import Page, PageRequest
 from peer.knowledge.insights.beliefs import RATED_KINDS
 from peer.knowledge.insights.curation.activity import describe_activity, list_learned
+from peer.knowledge.insights.curation.caveats import describe_objection
 from peer.knowledge.insights.models import KnowledgeItem
 from peer.knowledge.insights.provenance import InsightExplanation
 from peer.knowledge.insights.recall import Query
 from peer.knowledge.insights.scope import describe_repository
-from peer.knowledge.objections import describe_objection
 from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization

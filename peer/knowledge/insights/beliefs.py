@@ -21,6 +21,7 @@ from soma_protocol.knowledge import (
     compute_belief,
 )
 from soma_protocol.messages import Answer, Insight
+from soma_protocol.names import to_short_name
 from soma_protocol.records import record, replace
 from soma_protocol.reputation import Reputation
 
@@ -199,3 +200,15 @@ class Beliefs:
         if author not in self._reputations:
             self._reputations[author] = self.evidence.get_reputation(author)
         return self._reputations[author]
+
+
+def label_author(beliefs: Beliefs, item: KnowledgeNode | IncomingEdge) -> str:
+    """Return the name to show for an item's author, with a mark if it is unverified (LINK-20)."""
+    name = shorten_address(beliefs, item.author)
+    name = beliefs.forwarded_authors.label_author(item.id, name) if "@" in name else name
+    return item.format_author(name) if isinstance(item, KnowledgeNode) else name
+
+
+def shorten_address(beliefs: Beliefs, address: str) -> str:
+    """Return a peer's short name if it is in the local cluster, or else its full address."""
+    return to_short_name(address, beliefs.address.partition("@")[2])

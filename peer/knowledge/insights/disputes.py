@@ -20,9 +20,9 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
 from peer.knowledge.insights import relevance
+from peer.knowledge.insights.curation.caveats import Objection
 from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.insights.visibility import filter_visible, is_external
-from peer.knowledge.objections import Objection
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore, OpinionRecord
 from peer.trust.policy import Action

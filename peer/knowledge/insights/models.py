@@ -11,9 +11,8 @@ from collections.abc import Iterable, Sequence
 from peer.home.caller import format_author
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import JsonModel, Row, TypedRow, format_timestamp, one_line
-from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
-from soma_protocol.knowledge import Belief, IncomingEdge
-from soma_protocol.names import to_short_name
+from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs, label_author, shorten_address
+from soma_protocol.knowledge import Belief
 from soma_protocol.records import record
 
 MAX_SUMMARY_CHARS = 200
@@ -140,15 +139,3 @@ def refer_to(beliefs: Beliefs, node: KnowledgeNode) -> ItemReference:
     """Return a short description of an item."""
     text = one_line(node.text, MAX_SUMMARY_CHARS)
     return ItemReference(id=node.id, sender=label_author(beliefs, node), kind=node.kind, text=text)
-
-
-def label_author(beliefs: Beliefs, item: KnowledgeNode | IncomingEdge) -> str:
-    """Return the name to show for an item's author, with a mark if it is unverified (LINK-20)."""
-    name = shorten_address(beliefs, item.author)
-    name = beliefs.forwarded_authors.label_author(item.id, name) if "@" in name else name
-    return item.format_author(name) if isinstance(item, KnowledgeNode) else name
-
-
-def shorten_address(beliefs: Beliefs, address: str) -> str:
-    """Return a peer's short name if it is in the local cluster, or else its full address."""
-    return to_short_name(address, beliefs.address.partition("@")[2])

@@ -13,7 +13,7 @@ from peer.bus.mail.replies import refuse_private_reply
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import Row, format_timestamp
 from peer.knowledge.insights import models
-from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
+from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs, label_author
 from peer.knowledge.insights.curation.caveats import Caveat
 from peer.knowledge.insights.curation.usage import InsightUsage
 from peer.knowledge.insights.models import KnowledgeItem
@@ -233,7 +233,7 @@ class Provenance:
         return models.refer_to(self._beliefs, node)
 
     def _label(self, item: KnowledgeNode | IncomingEdge) -> str:
-        return models.label_author(self._beliefs, item)
+        return label_author(self._beliefs, item)
 
 
 _STANCES: dict[EdgeKind, float] = {"supports": 1.0, "refutes": 0.0, "supersedes": 0.0}

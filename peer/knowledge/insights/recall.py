@@ -25,12 +25,11 @@ from peer.knowledge.hooks import (
     SemanticSearch,
 )
 from peer.knowledge.insights import models, private_search, ranking, relevance
-from peer.knowledge.insights.beliefs import Beliefs, SearchHit, VisibilityFilter
-from peer.knowledge.insights.curation.caveats import Caveat, list_caveats
+from peer.knowledge.insights.beliefs import Beliefs, SearchHit, VisibilityFilter, label_author
+from peer.knowledge.insights.curation.caveats import Caveat, Objection, list_caveats
 from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.trust import explain_withheld
 from peer.knowledge.insights.visibility import filter_by_squads
-from peer.knowledge.objections import Objection
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from peer.knowledge.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
@@ -441,7 +440,7 @@ class KnowledgeSearch:
     ) -> RecallHit:
         cosine = (matches.cosines or {}).get(hit.node.row_id)
         body = hit.node.item.body
-        authors = dict.fromkeys(models.label_author(self._beliefs, node) for node in hit.nodes)
+        authors = dict.fromkeys(label_author(self._beliefs, node) for node in hit.nodes)
         is_replaced = any(node.id in replaced_ids for node in hit.nodes)
         return RecallHit(
             **models.build_item_fields(self._beliefs, hit.node, hit.belief, hit.topics),

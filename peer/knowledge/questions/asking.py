@@ -16,9 +16,9 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import format_insight_time, truncate
 from peer.knowledge.handlers import MATCH_LABEL, MAX_INSIGHT_CHARS
+from peer.knowledge.insights.curation.caveats import append_objections
 from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.relevance import build_scope
-from peer.knowledge.objections import append_objections
 from soma_protocol.messages import Answer, Note, build_item
 from soma_protocol.records import replace
 

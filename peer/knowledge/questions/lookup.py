@@ -6,10 +6,10 @@ from collections.abc import Collection
 
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_insight_time
+from peer.knowledge.insights.curation.caveats import describe_objection
 from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.relevance import RelevantInsight, Scope, TextMatches, match_insights
 from peer.knowledge.insights.search import MAX_MATCHES
-from peer.knowledge.objections import describe_objection
 from peer.trust.governance.squads import list_memberships
 from soma_protocol.handler import FoundInsight
 from soma_protocol.messages import Question

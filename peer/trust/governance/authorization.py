@@ -63,7 +63,6 @@ from soma_registry import layout
 
 if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
-    from peer.home.storage.neighbours import Neighbour
 
 _MAX_SKIPPED_PATHS = 20_000
 
@@ -326,23 +325,6 @@ def get_authorization(peer: LocalPeer) -> Authorization:
         documents.invalidate_derived()
         _, auth = documents.get_derived("authorization", lambda: _compute_authorization(peer))
     return auth
-
-
-def list_live_members(peer: LocalPeer) -> dict[str, Neighbour]:
-    """Return the other active members that appear to be alive, keyed by full address.
-
-    Steward mailboxes are excluded, because a human reads them and they never reply automatically.
-    """
-    auth = get_authorization(peer)
-    neighbours = peer.home.neighbours.all()
-    return {
-        peer.full_address(name): neighbour
-        for name, neighbour in neighbours.items()
-        if neighbour.state == "alive"
-        and neighbour.lifecycle != "left"
-        and name in auth.other_members
-        and auth.admits(peer.full_address(name))
-    }
 
 
 def get_effective_documents(peer: LocalPeer) -> EffectiveDocuments:

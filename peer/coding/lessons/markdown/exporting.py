@@ -20,12 +20,11 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import JsonModel, format_insight_time, one_line
 from peer.knowledge.globs import prefix_scope
-from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.insights.beliefs import Beliefs, label_author
+from peer.knowledge.insights.curation.caveats import Objection, append_objections
 from peer.knowledge.insights.disputes import Disputes
-from peer.knowledge.insights.models import label_author
 from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.insights.visibility import build_owner_beliefs
-from peer.knowledge.objections import Objection, append_objections
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.platform.untrusted_files import open_untrusted_file, write_untrusted_file
 from peer.trust.governance.muting import is_muted

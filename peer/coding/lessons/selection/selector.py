@@ -27,10 +27,13 @@ from peer.engines.interface.mentions import measure_escaped_bytes
 from peer.home.local_peer import LocalPeer
 from peer.home.untrusted import quote_untrusted
 from peer.knowledge.insights.beliefs import ID_CHARS
-from peer.knowledge.insights.curation.caveats import append_caveats, list_caveats
+from peer.knowledge.insights.curation.caveats import (
+    append_caveats,
+    describe_objection,
+    list_caveats,
+)
 from peer.knowledge.insights.disputes import Disputes
 from peer.knowledge.insights.relevance import MAX_TEXT_CHARS, RelevantInsight
-from peer.knowledge.objections import describe_objection
 from peer.knowledge.settings import MEMORY
 from soma_protocol.records import replace
 

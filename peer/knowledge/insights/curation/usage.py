@@ -14,7 +14,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.database import Store
 from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import JsonModel, format_timestamp
-from peer.knowledge.insights.models import label_author
+from peer.knowledge.insights.beliefs import label_author
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.storage.graph import KnowledgeStore
 from soma_protocol.messages import Dispute, Insight
