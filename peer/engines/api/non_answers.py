@@ -91,9 +91,8 @@ class SentText:
         for match in _HEADING.finditer(text):
             following = _normalize(text[match.end() :].lstrip().partition("\n")[0])
             is_frame = match[1] in frame and " " in following and following.lstrip("# ") in frame
-            if (is_frame or [match[1]] == last_heading) and text.count(
-                "```", 0, match.start()
-            ) % 2 == 0:
+            is_code = text.count("```", 0, match.start()) % 2
+            if (is_frame or [match[1]] == last_heading) and not is_code:
                 return text[: match.start()].rstrip()
         return text
 
