@@ -2,8 +2,8 @@
 
 Only a request's agent knows when it has ended, so the requester asks that one for reports. It
 judges by its own mail a question that it has put to people or to the whole team, and one that was
-answered before its agent fell silent. A verdict is not final: a retry, or a late answer, lets the
-question wait again. All functions that write require a transaction.
+answered before its agent fell silent. A verdict is not final: a retry, a late answer or the
+requester's own reply lets the question wait again. All functions that write require a transaction.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from contextlib import suppress
 from peer.agents.assignments.answers import Reply, list_received_answer
 from peer.agents.assignments.listings import queue_automatic
 from peer.agents.teammates import routing
-from peer.agents.turns.causes import is_cancelled_question
+from peer.agents.turns.causes import MESSAGE_KINDS, is_cancelled_question, is_context
 from peer.agents.turns.outcomes import explain_absence, is_asking_agent, is_recalled
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.assignments import Assignment, AssignmentStore, Dependency
@@ -67,13 +67,16 @@ def _follow(peer: LocalPeer, waiting: Assignment, dependency: Dependency) -> Dep
         return _check_answer(peer, _judge_replies(peer, dependency, question, own))
     if question is not None and question.audience != dependency.agent:
         dependency = Dependency(dependency.id, question.audience)
+    if (follow_up := _find_follow_up(peer, dependency)) != dependency.follow_up:
+        dependency = Dependency(dependency.id, dependency.agent, follow_up=follow_up)
     # A silent agent confirms no cancellation, and may still report an answer when it returns.
     is_settled = dependency.state == "cancelled" or _is_silent(peer, dependency.agent)
     if is_settled and dependency.state != ANSWERED and is_recalled(peer, dependency.id):
         return dependency._replace(state="cancelled")
     if not dependency.report and question and _is_silent(peer, dependency.agent):
         answer = list_received_answer(peer, question)
-        if answer and answer[-1].stored_at <= waiting.added_at:
+        is_latest = answer and not _find_follow_up(peer, dependency, answer[-1].row_id)
+        if is_latest and answer[-1].stored_at <= waiting.added_at:
             dependency = dependency._replace(report=ANSWERED, replies=_list_ids(answer))
     state = dependency.report
     if own and not own.is_finished and state in ("failed", "returned"):
@@ -83,6 +86,18 @@ def _follow(peer: LocalPeer, waiting: Assignment, dependency: Dependency) -> Dep
     elif not state and has_left(peer, dependency.agent):
         state = "absent"
     return _check_answer(peer, _await_report(peer, dependency._replace(state=state)))
+
+
+def _find_follow_up(peer: LocalPeer, dependency: Dependency, after_row_id: int = 0) -> str:
+    """Return the id of the local peer's latest message that reopens an agent's request, or ""."""
+    ids = [
+        message.id
+        for message in peer.home.messages.list_thread(dependency.id)
+        if message.is_local and message.audience == dependency.agent and message.id != dependency.id
+        if message.row_id > after_row_id and message.kind in MESSAGE_KINDS
+        if not is_context(message)
+    ]
+    return ids[-1] if ids else ""
 
 
 def _list_ids(messages: list[StoredMessage]) -> tuple[str, ...]:
@@ -177,7 +192,10 @@ def apply_report(assignment: Assignment, author: str, report: Signal) -> Assignm
 
 def load_replies(peer: LocalPeer, assignment: Assignment) -> list[Reply] | None:
     """Return the answers for which an assignment has waited, or None if one no longer counts."""
-    if any(_check_answer(peer, each).state != ANSWERED for each in assignment.after):
+    if any(
+        _check_answer(peer, each).state != ANSWERED or _find_follow_up(peer, each) != each.follow_up
+        for each in assignment.after
+    ):
         return None
     replies = {
         reply_id: (each.id, peer.home.messages.get(reply_id))

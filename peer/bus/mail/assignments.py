@@ -38,6 +38,7 @@ class Dependency(NamedTuple):
         report: The agent's last report, or "".
         replies: The ids of the messages that have its answer.
         watched: The address and epoch of the agent when it was asked for reports, or "".
+        follow_up: The id of the local peer's latest reply in that request by then, or "".
     """
 
     id: str
@@ -46,6 +47,7 @@ class Dependency(NamedTuple):
     report: str = ""
     replies: tuple[str, ...] = ()
     watched: str = ""
+    follow_up: str = ""
 
 
 @record

@@ -16,6 +16,7 @@ from peer.agents.definition.config import Connection
 from peer.agents.requests.board import find_request
 from peer.agents.requests.orders import give_order
 from peer.agents.turns.causes import get_text
+from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.bus.mail.hooks import SenderFields
 from peer.bus.mail.send import ItemOptions, compose_item, send_items
 from peer.home.agent_facts import get_agent_directory
@@ -154,6 +155,55 @@ def test_chain_fails_without_an_answer_and_one_retry_queues_all(team: Team, endi
     assert result.is_applied
     team.run(5)
     assert list_given(team) == [[("lawyer", RULE)], [("writer", "Written.")]]
+
+
+REOPENINGS: dict[str, tuple[Callable[[Turn], str], list[list[str]]]] = {
+    "correction": (lambda turn: "Name the nuts.", [[RULE, "Name the nuts."]]),
+    "thanks": (lambda turn: "NO_REPLY", [[RULE]]),
+    "failure": (fail, []),
+    "cancellation": (advise, []),
+}
+
+
+@pytest.mark.parametrize("is_sent_first", [True, False])
+@pytest.mark.parametrize("ending", REOPENINGS)
+def test_step_waits_again_for_a_request_that_a_reply_has_reopened(
+    team: Team, ending: str, is_sent_first: bool
+) -> None:
+    """ASSIGN-5."""
+    pause_agent(team["lead"])
+    ids = [ask(team, "lawyer"), ask(team, "lead")]
+    last_id = ask(team, "writer", ids) if is_sent_first else ""
+    team.run(2)
+    [answer] = (message for message in team.api().inbox(offline=True) if message.text == RULE)
+    team.functions["lawyer"], expected = REOPENINGS[ending]
+    pause_agent(team["lawyer"])
+    team.api().reply(answer.id, "That is the wrong country.")
+    last_id = last_id or ask(team, "writer", ids)
+    resume_agent(team["lead"])
+    team.run(3)
+    assert team.briefings["writer"] == []
+    if ending == "cancellation":
+        give_order(team[OWNER], ids[0], "cancel")
+    resume_agent(team["lawyer"])
+    team.run(5)
+    given = [[text for name, text in rows if name == "lawyer"] for rows in list_given(team)]
+    assert (given, get_state(team, last_id)) == (expected, "done" if expected else "failed")
+
+
+def test_squads_step_is_not_given_out_while_its_earlier_request_is_reopened(team: Team) -> None:
+    """ASSIGN-5."""
+    update_squad(team.network.signing(), "crew", ["writer"], add=True)
+    pause_agent(team["writer"])
+    team.run()
+    last_id = ask(team, "crew", ask(team, "lawyer"))
+    team.run(2)
+    [answer] = (message for message in team.api().inbox(offline=True) if message.text == RULE)
+    team.functions["lawyer"] = fail
+    team.api().reply(answer.id, "That is the wrong country.")
+    resume_agent(team["writer"])
+    team.run(6)
+    assert (team.briefings["writer"], get_state(team, last_id)) == ([], "failed")
 
 
 def test_retry_after_an_empty_ending_repeats_no_action(team: Team) -> None:
