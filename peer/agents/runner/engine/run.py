@@ -278,7 +278,9 @@ class _EngineChain:
         if isinstance(ending, TurnResult):
             return ending
         if ending.error:
-            return self._explain_failure(candidate, run.engine, ending)
+            # The host keeps the error of a cooldown, and shows it to other members.
+            masked = SecretDetector(turn.peer).mask_stored(ending.error)
+            return self._explain_failure(candidate, run.engine, replace(ending, error=masked))
         for cooldown in (name, format_cooldown_name(*candidate)):
             clear_cooldown(turn.host, cooldown)
         return TurnResult(text=ending.answer)

@@ -34,7 +34,7 @@ from peer.home.agent_facts import Guard, load_turn_origin
 from peer.home.caller import TURN_VARIABLE
 from peer.home.manifest import import_member
 from peer.home.processes.child_process import TaskProcess, locate_group_records
-from peer.home.secrets import mask_own_secrets
+from peer.home.secrets import SecretDetector, mask_own_secrets
 from peer.home.storage.paths import make_private_folder
 from peer.home.text import one_line
 from peer.home.version import python_command
@@ -141,6 +141,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         )
         self.refusals = RefusalFinder(turn.host, None, may_probe=True)
         self._turn = turn
+        self._secrets = SecretDetector(turn.peer)
         self._candidate = self._reported = candidate
         self._prompt = prompt
         self._open_sandbox = open_sandbox
@@ -362,7 +363,8 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         for entry in event.transcript:
             if entry.kind in ("result", "error"):
                 self.refusals.add_output(entry.text)
-                self._write_log(f"  {entry.kind}: {one_line(entry.text, _MAX_RESULT_CHARS)}")
+                result = one_line(self._secrets.mask_stored(entry.text), _MAX_RESULT_CHARS)
+                self._write_log(f"  {entry.kind}: {result}")
         if is_model_name(event.model):
             self._reported = self._candidate._replace(model=event.model)
         self._has_acted |= event.calls > 0
@@ -403,4 +405,4 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         self._saved_usage = usage
 
     def _write_log(self, text: str) -> None:
-        self._turn.write_log(mask_own_secrets(text))
+        self._turn.write_log(mask_own_secrets(self._secrets.mask_stored(text)))

@@ -12,6 +12,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.agents.connections.secrets import save_secret
+from peer.agents.definition.engine_logins import LOGIN_PREFIX
 from peer.agents.definition.engine_options import check_engines
 from peer.agents.runner import launcher, lifecycle
 from peer.agents.runner.context import RunningTurn
@@ -594,3 +596,19 @@ def test_turn_without_an_answer_goes_to_the_next_engine_or_fails(
     turn = rig.ask()
     assert rig.started == ["first", "second"]
     assert (turn.outcome, turn.is_postponed) == ("done" if second is ANSWER else "failed", False)
+
+
+@pytest.mark.parametrize("kind", ["login", "outage", ""])
+def test_stored_login_that_an_engine_prints_is_written_nowhere(rig: Rig, kind: Any) -> None:
+    login = "Zq7wLk29xTr4Bn8s"
+    save_secret(rig.team["clerk"], f"{LOGIN_PREFIX}FIRST_KEY", login)
+    cut = TranscriptEntry("result", "x" * (turn_run._MAX_RESULT_CHARS - 15) + login, "1", "shell")
+    events = [
+        EngineEvent(text=f"It is {login}.", transcript=(cut,)),
+        EngineEvent(ended=True, error=f"bad key {login}", error_kind=kind),
+    ]
+    rig.events = {"first": events, "second": events}
+    assert "bad key [secret]" in rig.ask().error
+    files = [path for path in rig.team.network.base.rglob("*") if path.is_file()]
+    holders = [path.name for path in files if login[:10].encode() in path.read_bytes()]
+    assert [name.startswith("key-secret") for name in holders] == [True]
