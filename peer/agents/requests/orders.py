@@ -150,7 +150,9 @@ def _give_agents_order(agent: LocalPeer, request: RequestSummary, action: OrderA
         served = store.find_request(turn.request_id) if turn else None
         if served and served.id == stored.id:
             raise UsageError("this turn serves that request", "end the turn with your final text")
-        is_allowed = not served or served.is_by_owner or stored.requester == served.requester != ""
+        # The host's note has the address of the user's machine, but not the user's request.
+        requester = served.requester if served and not is_hosts_note(agent, served.id) else ""
+        is_allowed = not served or served.is_by_owner or stored.requester == requester != ""
         if not (is_allowed or (served and served.origin)):  # `_check_child` has checked the latter.
             raise HumanNeededError(
                 f"only the owner or its requester can {action} request {request.id[:8]}"

@@ -37,6 +37,7 @@ from peer.agents.turns import causes, linked, outcomes
 from peer.agents.turns.cancellation import drop_outcomes
 from peer.agents.turns.limits import PAUSED_BY_USER, find_obstacle, list_due_causes
 from peer.agents.turns.markers import remove_markers
+from peer.agents.turns.repairs import is_hosts_note
 from peer.agents.turns.requests import find_replied_request, move_input, open_request, sort_queue
 from peer.agents.turns.sight import confine_request
 from peer.agents.turns.states import apply_event
@@ -176,6 +177,8 @@ def _get_batch_key(peer: LocalPeer, cause: Cause) -> tuple[object, ...] | None:
     message = causes.find_cause_message(peer, cause)
     request = peer.home[TurnStore].find_request(cause.request_id)
     if message is None or request is None or message.kind == "question" or request.id != message.id:
+        return None
+    if is_hosts_note(peer, message.id):  # Its turn has other rights than one for the host's user.
         return None
     return message.sender, request.priority, request.origin, request.is_confined
 
