@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.routines.runs import OpenRun, explain_skip, is_idle_heartbeat, list_open_runs
 from peer.agents.routines.slots import find_run_ms
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.limits import find_obstacle, list_limited_events
-from peer.agents.turns.sight import Sight
 from peer.agents.turns.store import Cause, TurnStore
 from peer.home import marks
 from peer.home.agent_facts import find_host_folder
@@ -20,6 +20,9 @@ from peer.home.storage import state_keys
 from peer.home.text import TypedRow, format_count, format_timestamp, one_line
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import limits
+
+if TYPE_CHECKING:
+    from peer.agents.turns.sight import Sight
 
 MAX_LATENESS_MS = 3 * marks.JOB_INTERVAL_MS
 _LINE_CHARS = 120
