@@ -158,3 +158,25 @@ def test_overlap_covers_a_request_on_its_way_but_no_ancestor(five: FiveAgents) -
     five.take_turn("ops")
     five.sync(2)
     assert list_similar(five.ask("writer", f"{other}!")) == []
+
+
+def test_overlap_skips_the_steps_before_and_after_a_request(five: FiveAgents) -> None:
+    text = "Translate the pricing page into French"
+
+    def plan(turn: Turn) -> None:
+        turn.ask("ops", text, after=turn.ask("coder", text))
+
+    def translate(turn: Turn) -> str:
+        assert not index_team(turn)["ops"].similar_requests
+        return "Done."
+
+    five.ask("boss", "Go abroad.", plan)
+    five.sync(2)
+    assert five.take_turn("coder", translate)
+    five.sync(3)
+    assert five.take_turn("ops", wait_for_owner)
+    five.sync(2)
+    five.api("boss").reply(five.turns["coder"][0].request, "Check it again.")
+    team = index_team(five.take_turn("coder") or pytest.fail("coder took no turn"))
+    assert (team["ops"].open_requests, team["ops"].similar_requests) == ([text], [])
+    assert index_team(five.ask("writer", text))["ops"].similar_requests == [text]

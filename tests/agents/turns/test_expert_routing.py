@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from peer.agents.runner import lifecycle
 from peer.agents.turns.limits import pause_agent, resume_agent
+from peer.agents.turns.store import TurnResult
 from tests.support.agents.five_agents import FiveAgents
 from tests.support.agents.five_agents import five as five  # noqa: PLC0414
 from tests.support.agents.office import SANDBOXED
@@ -67,3 +69,19 @@ def test_question_passes_over_an_agent_that_would_need_an_approval(five: FiveAge
     five.configure("ops", accept_from=("boss",))
     five.sync(2)
     assert ask_all(five, "Where are the backups kept?", "boss") == ["ops"]
+
+
+def test_question_passes_over_an_agent_whose_engine_has_an_outage(five: FiveAgents) -> None:
+    """ASKED-2."""
+    ops = five.peers["ops"]
+    five.api().send("ops", "Hello.", kind="question")
+    five.tick("ops")
+    turn = lifecycle.begin_turn(ops)
+    assert turn is not None
+    lifecycle.end_turn(ops, turn.id, TurnResult(error="the server is down", is_unavailable=True))
+    five.sync()
+    assert ask_all(five, "When do the backups run?") not in ([], ["ops"])
+    five.sync(step_ms=lifecycle.MIN_OUTAGE_DELAY_MS)
+    assert five.take_turn("ops")
+    five.sync()
+    assert ask_all(five, "Where are the backups kept?") == ["ops"]
