@@ -233,7 +233,9 @@ def open_local_agents(
 @contextmanager
 def open_agent_records(peer: LocalPeer, name: str) -> Iterator[LocalPeer | None]:
     """Yield a peer's agent for reading, or else its copy, which has no `folder`, or else None."""
-    if get_authorization(peer).get_host(name) == peer.name:
+    if peer.load_simulated_agent:
+        yield peer.load_simulated_agent(name)
+    elif get_authorization(peer).get_host(name) == peer.name:
         with open_home_peer(peer, peer.full_address(name)) as agent:
             yield agent if agent and is_agent_home(agent.home) else None
     elif copy := copy_status.find_current_copy(peer, name):

@@ -88,7 +88,8 @@ def send_request(
     """
     data = payload if isinstance(payload, bytes) else None
     if data is None and payload is not None:
-        data = json.dumps(payload, ensure_ascii=False).encode(errors="replace")
+        text = json.dumps(payload, ensure_ascii=False, separators=(",", ":"))
+        data = text.encode(errors="replace")
     all_headers = {"User-Agent": version.NAME, "Content-Type": "application/json", **headers}
     proxies = urllib.request.ProxyHandler(None if use_proxy else {})
     try:

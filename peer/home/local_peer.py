@@ -86,6 +86,7 @@ class LocalPeer:
         handlers: The simulator's item handlers by kind. None selects the built-in ones, which are
             imported on first use.
         open_peers: The agents that a chat keeps open for reading, by their directories.
+        load_simulated_agent: In a simulation, returns one of the owner's agents by its name.
         checks: Custom health checks that run at each tick, by name.
         last_check_ms: The monotonic time at which the health checks last ran.
         last_polled_ms: The monotonic time of the last poll of each shared-folder resource.
@@ -119,6 +120,7 @@ class LocalPeer:
     handlers: Mapping[str, Handler] | None = None
     linked: dict[str, LocalPeer] = field(default_factory=dict)
     open_peers: dict[str, LocalPeer] = field(default_factory=dict)
+    load_simulated_agent: Callable[[str], LocalPeer] | None = None
     checks: Mapping[str, HealthCheck] = field(default_factory=dict)
     last_check_ms: int | None = None
     last_polled_ms: dict[str, int] = field(default_factory=dict)

@@ -32,6 +32,7 @@ from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import build_message_body, send_items
 from peer.home.caller import AGENT_MARKERS
 from peer.home.clock import seed_random_module
+from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.knowledge.gossip.selection import AWAITING_REPORT
 from peer.knowledge.questions.history import is_assigned_here
@@ -186,7 +187,9 @@ class _Simulation:
             with locate_errors("clusters", index):
                 cluster = self._clusters[entry.name] = SimulatedCluster(entry, clock, self._seed)
             cluster.share.on_write = partial(self._notice_write, cluster)
-            self._homes.load(cluster.add_node(OWNER))
+            owner = cluster.add_node(OWNER)
+            owner.peer.load_simulated_agent = partial(self._load_agent, cluster)
+            self._homes.load(owner)
         for first, second in self._layout.links.values():
             near, far = (
                 self._clusters[local].add_node(name_bridge(remote), LINK_ROLE_PREFIX + remote)
@@ -334,6 +337,12 @@ class _Simulation:
         cluster.admit(nodes, {})
         self._start([*nodes, cluster.nodes[OWNER]])
         cluster.share.gone = bool(self._outages[cluster.name])
+
+    def _load_agent(self, cluster: SimulatedCluster, name: str) -> LocalPeer:
+        """Let an owner read an agent, as a real machine reads its database or its copy."""
+        self._homes.load(cluster.nodes[OWNER])  # It is in use, so it must not be suspended.
+        self._homes.load(cluster.nodes[name])
+        return cluster.nodes[name].peer
 
     def _set_goals(self) -> None:
         """Let the goals count as new once the first agents have joined."""

@@ -48,6 +48,7 @@ from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_turn_limits
 from peer.agents.turns.outcomes import SEARCH, SILENCE
+from peer.agents.turns.repairs import GOAL_PROGRAM, is_hosts_note
 from peer.agents.turns.sight import Sight, load_sight
 from peer.agents.turns.store import REJECTED, WITHHELD, Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import may_be_begun
@@ -60,7 +61,7 @@ from peer.home.text import Row, format_timestamp, one_line, truncate
 from peer.knowledge.insights.visibility import filter_readable
 from peer.platform.encoding import decode_bytes
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import Action, find_allowed_ids
+from peer.trust.policy import Action, build_classifier, find_allowed_ids
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, RuleError, ShareError, UsageError
 from soma_protocol.page import ALL
@@ -231,9 +232,9 @@ def _list_causes(
 
 
 def _list_idle_goals(peer: LocalPeer) -> list[str]:
-    from peer.agents.lead.review import list_idle_goals
+    from peer.agents.teammates.goals import list_unserved_goals
 
-    return list_idle_goals(peer)
+    return list_unserved_goals(peer)
 
 
 def _list_offers(peer: LocalPeer) -> list[TurnOffer]:
@@ -537,9 +538,16 @@ def load_messages(peer: LocalPeer, given: Sequence[Cause], inputs: str) -> tuple
                 omitted_history=len(earlier) - len(history),
                 attachments=paths or (),
                 quote=fields["body"].get("quote") or "",
+                occasion=_name_occasion(peer, message),
             )
         )
     return tuple(messages)
+
+
+def _name_occasion(peer: LocalPeer, message: StoredMessage) -> str:
+    if message.agent == GOAL_PROGRAM and build_classifier(peer).is_owner(message.sender):
+        return "goal"
+    return "trouble" if is_hosts_note(peer, message.id) else ""
 
 
 def _load_earlier_answers(peer: LocalPeer, turn: TurnRecord, inputs: str) -> list[EarlierAnswer]:

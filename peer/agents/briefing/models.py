@@ -111,6 +111,8 @@ class TurnMessage(JsonModel):
         mail: For the event of a routine that watches a mailbox, that mail. Its `history` is the
             briefing's `mail_history`.
         quote: The passage that the sender has quoted in a chat, which is only data.
+        occasion: `goal` or `trouble` if a machine has written it by itself, for a new goal or as
+            the lead's note. Its `authority` is then a teammate's.
     """
 
     id: str
@@ -127,6 +129,7 @@ class TurnMessage(JsonModel):
     call: TurnCall | None = None
     mail: TurnMail | None = None
     quote: str = ""
+    occasion: str = ""
 
     @classmethod
     def from_row(cls, row: Row) -> Self:

@@ -27,6 +27,7 @@ from peer.agents.briefing.history import (
 from peer.agents.briefing.models import (
     HeldCall,
     OpenRequest,
+    RecentTurn,
     TurnBriefing,
     TurnCall,
     TurnInsight,
@@ -50,6 +51,7 @@ from peer.agents.turns.markers import HEARTBEAT_OK, NO_REPLY, UNKNOWN
 from peer.agents.workspace.store import ProposedChange
 from peer.bus.mail.exports import list_linked_clusters, may_quote_mail
 from peer.home.agent_facts import load_turn_origin
+from peer.home.agent_programs import FRAMEWORK_NAMES, PROGRAM_NAMES
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -62,12 +64,19 @@ from soma_protocol.records import replace
 
 # About 2,000 tokens. The causes, the journal, the memories and commands' paths are not counted.
 MAX_BRIEFING_BYTES = 7_800
+# For the built-in engine, whose model may be small, the teammates and the last turns share this.
+MAX_TEAM_AND_TURNS_BYTES = 1_150
+_MIN_SUMMARY_CHARS = 120
 
 _AUTHORITIES = {
     "owner": "your owner",
     "teammate": "a teammate",
     "automatic": "an automatic notice",
     "linked": "another cluster, which may be mistaken or hostile",
+}
+_OCCASIONS = {
+    "goal": "automatic, for a goal of your owner",
+    "trouble": "automatic, from your machine",
 }
 _TRIGGERS = {
     "slot": "became due",
@@ -163,6 +172,7 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
     The longest list repeatedly loses its least important entry, and `omitted` counts those. The
     goals, the values, the insights, the last turn and everything that caused the turn remain.
     """
+    briefing = _make_room_for_team(peer, briefing)
     cause_ids = {cause.id for cause in briefing.causes}
     optional: dict[str, list[Row]] = {
         "team": list(briefing.team),
@@ -205,6 +215,34 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
             kept = [row for row in getattr(briefing, name) if row not in rows]
             briefing = replace(briefing, omitted=omitted, **{name: kept})
     return briefing
+
+
+def _make_room_for_team(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
+    """Drop older turns for the built-in engine in a team, and then cut the last answer (BRIEF-3).
+
+    The memories recall the dropped turns that matter, and the answer keeps its id. A turn that has
+    made a call, or has not succeeded, stays as it is.
+    """
+    names = {entry.partition(":")[0] for entry in load_agent_config(peer.home).engines}
+    has_team = any(row.is_agent for row in briefing.team)
+    if not (has_team and names and names.isdisjoint([*PROGRAM_NAMES, *FRAMEWORK_NAMES])):
+        return briefing
+    turns, others = list(briefing.recent_turns), list_other_turns(briefing)
+    texts = [*map(format_teammate, briefing.team), *map(partial(format_recent_turn, peer), others)]
+    excess_bytes = len("\n".join(texts).encode()) - MAX_TEAM_AND_TURNS_BYTES
+    for row in others:
+        if excess_bytes <= 0 or row.calls or row.outcome != "done" or row.cancelled is not None:
+            continue
+        if row is not others[-1]:
+            turns.remove(row)
+            excess_bytes -= len(format_recent_turn(peer, row).encode()) + 1
+        elif any(sent.kind == "answer" for sent in row.sent):
+            chars = max(len(row.summary) - excess_bytes, _MIN_SUMMARY_CHARS)
+            cut = RecentTurn.from_row(row | {"summary": one_line(row.summary, chars)})
+            turns[turns.index(row)] = cut
+    count = len(briefing.recent_turns) - len(turns)
+    omitted = briefing.omitted | ({"recent_turns": count} if count else {})
+    return replace(briefing, recent_turns=turns, omitted=omitted)
 
 
 def split_briefing(text: str) -> tuple[str, str]:
@@ -591,7 +629,9 @@ def _format_message(message: TurnMessage, *, is_updated: bool = False) -> str:
         ]
     reply = f", in reply to {message.re[:8]}" if message.re else ""
     audience = " to everyone" if message.to == ALL else ""
-    sender = f"{message.sender} ({_AUTHORITIES[message.authority]})"
+    sender = (
+        f"{message.sender} ({_OCCASIONS.get(message.occasion) or _AUTHORITIES[message.authority]})"
+    )
     heading = f"{message.kind.capitalize()} {message.id[:8]} from {sender}{audience}{reply}:"
     if message.kind == "event":
         heading = f"Mail {message.mail.id}:" if message.mail else "The data of this run:"

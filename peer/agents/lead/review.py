@@ -2,23 +2,18 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from peer.agents.definition.config import load_agent_config
 from peer.agents.lead.choice import find_goal_agent, list_goal_agents
 from peer.agents.turns.states import load_state
 from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.home_peers import open_home_peer
-from soma_protocol.errors import HomeError
 
 
 def list_idle_goals(agent: LocalPeer) -> list[str]:
-    """Return the ids of the goals that are an agent's task, and that have no open work.
+    """Return the ids of the goals that are an agent's task, and for which it has no open request.
 
-    Its own request stays open while a step runs anywhere. The requests that others have made count
-    only on this machine.
+    Such a request stays open while one of its steps runs anywhere.
     """
     goals = get_authorization(agent).policy.goals
     is_lead = load_agent_config(agent.home).lead
@@ -28,16 +23,12 @@ def list_idle_goals(agent: LocalPeer) -> list[str]:
         if is_lead or len(list_goal_agents(agent, goal.id)) == 1  # This opens no other database.
         if find_goal_agent(agent, goal.id) == agent.name
     ]
-    if not ids:
-        return []
-    active: set[str] = set()
-    for name in {agent.name, *list_goal_agents(agent, ids[0])}:
-        with suppress(HomeError), open_home_peer(agent, agent.full_address(name)) as member:
-            active |= _list_served_goals(member) if member else set()
+    active = list_served_goals(agent) if ids else set()
     return [goal_id for goal_id in ids if goal_id not in active]
 
 
-def _list_served_goals(agent: LocalPeer) -> set[str]:
+def list_served_goals(agent: LocalPeer) -> set[str]:
+    """Return the ids of the goals for which an agent, or its copy, has an open request."""
     store = agent.home[TurnStore]
     return {
         request.goal

@@ -14,6 +14,7 @@ from peer.agents.assignments.steps import withdraw
 from peer.agents.lead.choice import find_goal_agent, list_goal_agents
 from peer.agents.requests.board import find_request
 from peer.agents.turns.cancellation import queue_order
+from peer.agents.turns.repairs import GOAL_PROGRAM
 from peer.bus.mail.assignments import AssignmentStore, Terms, store_unassigned
 from peer.bus.mail.hooks import SenderFields
 from peer.bus.mail.send import ItemOptions, compose_item
@@ -28,7 +29,7 @@ from soma_protocol.messages import Question
 from soma_protocol.page import ALL
 
 # The text may be another steward's, so the question must not count as written by the owner.
-_AUTHOR = SenderFields(agent="charter")
+_AUTHOR = SenderFields(agent=GOAL_PROGRAM)
 _KEPT = "kept"  # In place of the digest of a goal that no agent has got.
 _NEW = "There is a new goal, {id}: {text}"
 _CHANGED = "The goal {id} has changed: {text}\nKeep the earlier work that still serves it."

@@ -10,10 +10,12 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from peer.agents.request_summaries import RequestSummary
+from peer.agents.request_summaries import RequestSummary, format_time
 from peer.agents.requests.board import load_board
 from peer.agents.runner.launcher import describe_agent
+from peer.agents.status import open_agent_records
 from peer.agents.turns.limits import PAUSED_BY_USER
+from peer.agents.turns.outcomes import ANSWER_TIMEOUT_MS
 from peer.bus.health.liveness import list_confirmed_deaths
 from peer.bus.mail.assignments import AssignmentStore
 from peer.home.agent_facts import is_agent_home
@@ -22,7 +24,7 @@ from peer.home.text import format_count
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
 from peer.trust.members import has_left
-from peer.trust.policy import Action, build_classifier
+from peer.trust.policy import Action, build_classifier, list_own_machines
 from soma_protocol.peer_documents import AgentStatus
 
 _COUNTED_FAILURES = 20
@@ -67,9 +69,17 @@ def list_troubles(host: LocalPeer, lead: str) -> list[Trouble]:
         for name in machines
         if classifier.has_same_user(name) and (status := read_status(host, name))
     }
-    troubles = [
-        Trouble(f"dead/{name}", f"{name}, on {machines[name]}, has stopped responding.")
+    subjects = {
+        name: name if machines[name] == host.name else f"{name}, on {machines[name]},"
         for name in dead
+    }
+    subjects |= {
+        machine: f"The machine {machine}"
+        for machine in sorted(deaths.intersection(list_own_machines(host)) - {*machines.values()})
+    }
+    troubles = [
+        Trouble(f"dead/{name}", f"{subject} has stopped responding.")
+        for name, subject in subjects.items()
     ]
     stopped = [*dead]
     for name in (name for name in statuses if name not in dead):
@@ -80,7 +90,8 @@ def list_troubles(host: LocalPeer, lead: str) -> list[Trouble]:
         elif statuses[name].stalled_routines and not statuses[name].reason:
             troubles.append(Trouble(f"routine/{name}", f"{name} cannot run one of its routines."))
     requests = {request.id: request for request in load_board(host).requests}
-    troubles += _list_stalls(requests, lead, stopped, _load_dependencies(host, lead))
+    overdue = _list_overdue(requests, host.clock.wall_ms())
+    troubles += _list_stalls(requests, lead, stopped, overdue, _load_dependencies(host, lead))
     troubles += _list_failures(requests, lead)
     for name, status in statuses.items():
         text = f"{name} has {format_count(status.failed_requests, 'failed request')}."
@@ -92,25 +103,43 @@ def list_troubles(host: LocalPeer, lead: str) -> list[Trouble]:
 
 def _load_dependencies(host: LocalPeer, lead: str) -> dict[str, list[str]]:
     """Return the earlier steps of each of the lead's open requests, which it may have forgotten."""
-    with open_home_peer(host, host.full_address(lead)) as agent:
+    with open_agent_records(host, lead) as agent:
         assignments = agent.home[AssignmentStore].list_open() if agent else []
     return {each.id: [earlier.id for earlier in each.after] for each in assignments}
+
+
+def _list_overdue(requests: Mapping[str, RequestSummary], now_ms: int) -> set[str]:
+    """Return the requests for which an agent has waited a day, and which wait for no other."""
+    limit = format_time(now_ms - ANSWER_TIMEOUT_MS)
+    return {
+        wait.id
+        for request in requests.values()
+        for wait in request.waiting_for
+        if wait.since <= limit and (awaited := requests.get(wait.id))
+        if all(each.kind not in ("request", "reminder") for each in awaited.waiting_for)
+    }
 
 
 def _list_stalls(
     requests: Mapping[str, RequestSummary],
     lead: str,
     stopped: list[str],
+    overdue: set[str],
     dependencies: Mapping[str, list[str]],
 ) -> Iterator[Trouble]:
-    """Yield the open requests of the agents that take no turns."""
+    """Yield the open requests of the agents that take no turns, and the overdue ones."""
     for request in requests.values():
-        if request.agent not in stopped or request.state == "failed" or request.is_cancelling:
+        is_stopped = request.agent in stopped
+        is_stalled = is_stopped or (request.id in overdue and request.agent != lead)
+        if not is_stalled or request.state == "failed" or request.is_cancelling:
             continue
         parent = requests.get(request.parent or "")
         if request.sender == lead and not (parent and _waits_for(parent, request)):
             continue  # The lead has given it up, which its agent's copy does not show.
-        text = f"{_name_request(request, lead)} is stalled at {request.agent}."
+        duration = "" if is_stopped else ", for a day now"
+        text = f"{_name_request(request, lead)} is stalled at {request.agent}{duration}."
+        if any(wait.kind == "approval" for wait in request.waiting_for):
+            text += " It waits for your owner's decision."
         if earlier := dependencies.get(request.id):
             text += f" It needs the answer to {' and '.join(each[:8] for each in earlier)}."
         for other in requests.values():

@@ -8,7 +8,7 @@ sees its own requests, and the state of those that it has started.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from typing import NamedTuple
@@ -30,6 +30,7 @@ from peer.agents.runner.launcher import KILLED, find_dead_turn
 from peer.agents.turns.causes import list_replies
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.new_mail import MAX_NEW_MESSAGES, find_joined_id, has_input, list_new_mail
+from peer.agents.turns.outcomes import SILENCE
 from peer.agents.turns.senders import find_approval_id
 from peer.agents.turns.sight import load_callers_sight
 from peer.agents.turns.states import FINISHED_STATES, RequestState
@@ -85,6 +86,8 @@ def load_board(
             AssignmentStore.list_all if include_finished else AssignmentStore.list_unsettled
         )
         unstored = list(view.list_unstored(requests))
+        if include_finished:
+            unstored += view.list_asked({each.id for each in (*requests, *unstored)})
         requests = view.complete(view.merge(requests, unstored, assignments))
         gaps = [text for name, text in view.gaps.items() if agent in ("", name)]
     selected = [
@@ -232,9 +235,17 @@ class _View:
             query = partial(self._read_agent, partial(_select_one, request_id))
             rows = self._records.read(name, query) if name in self._names else None
             rows = [row for row in rows or () if _is_current(row, assignment)]
-            requests += rows or [summarize_assignment(self._viewer, assignment)]
+            requests += rows or [self._describe_assignment(assignment)]
         sight = load_callers_sight(self._viewer) if self._is_agent else None
         return [request for request in requests if sight is None or request.id in sight.ids]
+
+    def _describe_assignment(self, assignment: Assignment) -> RequestSummary:
+        """Return a request as its requester knows it. An answer overtakes its agent's report."""
+        request = summarize_assignment(self._viewer, assignment)
+        question = find_message(self._viewer, assignment.id) if request.state == "queued" else None
+        if question and _derive_sent_state(self._viewer, question)[0] == "done":
+            return replace(request, state="done", reason="")
+        return request
 
     def list_unstored(self, stored: Sequence[RequestSummary]) -> Iterator[RequestSummary]:
         """Yield the messages to agents that are not requests in the records yet."""
@@ -254,6 +265,14 @@ class _View:
         for name in self._names:
             mail = self._list_new_mail(name)
             yield from (self._describe_message(viewer, each) for each, joined in mail if not joined)
+
+    def list_asked(self, known_ids: Container[str]) -> list[RequestSummary]:
+        """Return an agent's other questions to agents, whose records are not on this machine."""
+        viewer = self._viewer
+        asked = viewer.home[TurnStore].list_history(SILENCE, "") if self._is_agent else []
+        ids = [cause.subject for cause in asked if cause.subject not in known_ids]
+        get_host = get_authorization(viewer).get_host
+        return [each for each in self._describe_asked(ids, viewer) if get_host(each.agent)]
 
     def _describe_asked(self, ids: Sequence[str], sender: LocalPeer) -> list[RequestSummary]:
         questions = sender.home.messages.get_many(ids).values()

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from peer.agents.definition.config import HEARTBEAT, Routine, load_agent_config
 from peer.agents.journal.store import JournalStore
@@ -30,6 +30,7 @@ EVENT_RETENTION_MS = 7 * DAY_MS  # A late answer may continue an event's turn.
 _DEFAULT_HEARTBEAT_MS = 6 * HOUR_MS
 _HEARTBEAT_TEXT = "Do your regular work."
 _SCANNED_TURNS = 50
+GoalLister = Callable[[LocalPeer], list[str]]
 
 
 def sync_routines(home: Home, zone: str, now_ms: int) -> None:
@@ -139,8 +140,11 @@ def _get_schedule(routine: StoredRoutine) -> Schedule:
     return Schedule(routine.every, routine.zone, None if is_cron else routine.added_at)
 
 
-def collect_runs(peer: LocalPeer) -> None:
-    """Store the slots that have come, and drop what is obsolete. Requires a transaction."""
+def collect_runs(peer: LocalPeer, list_goals: GoalLister | None = None) -> None:
+    """Store the slots that have come, and drop what is obsolete. Requires a transaction.
+
+    `list_goals` is as in `find_run_ms`.
+    """
     store = peer.home[RoutineStore]
     now_ms, zone = peer.clock.wall_ms(), peer.settings.schedule.zone
     sync_routines(peer.home, zone, now_ms)
@@ -148,7 +152,7 @@ def collect_runs(peer: LocalPeer) -> None:
         is_own = stored.next_at and stored.set_by == "agent"  # The others have just followed.
         routine = _follow_clock(peer.home, stored, zone, now_ms) if is_own else stored
         if 0 < routine.next_at <= now_ms:
-            routine = _take_slot(peer, routine)
+            routine = _take_slot(peer, routine, list_goals)
         if routine != stored:
             store.save(routine)
         if routine.is_reminder and not (routine.next_at or runs.list_open_runs(peer, routine.name)):
@@ -171,7 +175,9 @@ def _follow_clock(home: Home, routine: StoredRoutine, zone: str, now_ms: int) ->
     return routine._replace(computed_at=after_ms, zone=zone)
 
 
-def _take_slot(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
+def _take_slot(
+    peer: LocalPeer, routine: StoredRoutine, list_goals: GoalLister | None
+) -> StoredRoutine:
     """Store the last slot that has passed, and return the routine with its next one."""
     now_ms = peer.clock.wall_ms()
     if routine.is_reminder:
@@ -181,7 +187,7 @@ def _take_slot(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
         slot_ms = routine.next_at  # The later one has run while the clock was ahead.
     if routine.when:
         routine = routine._replace(poll_at=routine.poll_at or slot_ms)
-    elif find_run_ms(peer, routine, slot_ms) == slot_ms:
+    elif find_run_ms(peer, routine, slot_ms, list_goals) == slot_ms:
         routine = runs.add_slot(peer, routine, slot_ms)
     return schedule_after(peer.home, routine, now_ms)
 
@@ -198,18 +204,21 @@ def _find_last_slot_ms(schedule: Schedule, first_ms: int, now_ms: int) -> int:
     return slot_ms
 
 
-def find_run_ms(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> int:
+def find_run_ms(
+    peer: LocalPeer, routine: StoredRoutine, slot_ms: int, list_goals: GoalLister | None = None
+) -> int:
     """Return the first slot from `slot_ms` on at which a routine runs, or 0 if there is none.
 
     Only the default heartbeat without a checklist skips slots. It needs a goal to review, and each
     of its turns that does nothing doubles its interval, until that has grown by `MAX_BACKOFF_MS`. A
-    new offer makes its next slot run in any case.
+    new offer makes its next slot run in any case. `list_goals` returns the goals to review. A
+    forecast can do without it, and then ignores the teammates' work, which may end by then.
     """
     if not runs.is_idle_heartbeat(peer, routine):
         return slot_ms
     if _has_new_offer(peer):
         return slot_ms
-    if not _has_idle_goal(peer):
+    if not _has_idle_goal(peer, list_goals):
         return 0
     idle_times_ms = _list_idle_heartbeats(peer)
     if not idle_times_ms:
@@ -218,12 +227,12 @@ def find_run_ms(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> int:
     return max(slot_ms, _get_schedule(routine).next_ms(idle_times_ms[0] + backoff_ms))
 
 
-def _has_idle_goal(peer: LocalPeer) -> bool:
+def _has_idle_goal(peer: LocalPeer, list_goals: GoalLister | None) -> bool:
     if not get_authorization(peer).policy.goals:
         return False
     from peer.agents.lead.review import list_idle_goals
 
-    return bool(list_idle_goals(peer))
+    return bool((list_goals or list_idle_goals)(peer))
 
 
 def _has_new_offer(peer: LocalPeer) -> bool:

@@ -108,37 +108,43 @@ def update_agent(peer: LocalPeer) -> None:
                 redate_doubt(peer)
             collect_causes(peer)
             call_states.update_calls(peer)
-            collect_runs(peer)
+            collect_runs(peer, _list_unserved_goals)
         status = canonical.encode(wire.dump(describe_agent(peer)))
         peer.home.state.put(state_keys.AGENT_STATUS, status)
     config = load_agent_config(peer.home)
     offer = (config.role or peer.name) if config.answers_linked else None
-    if get_authorization(peer).may_act and offer != peer.home.state.get(state_keys.OFFER_TEXT):
+    if offer != peer.home.state.get(state_keys.OFFER_TEXT) and get_authorization(peer).may_act:
         from peer.agents.turns.offers import update_offer
 
         update_offer(peer, offer)
     has_new_items = item_cursor != peer.home.state.get(state_keys.TURN_ITEM_CURSOR)
-    if get_authorization(peer).may_act and (
+    if (
         peer.home[TurnStore].list_causes("unaccepted")
         or (has_new_items and load_rights(peer.home, Guard.OUTLET))
-    ):
+    ) and get_authorization(peer).may_act:
         from peer.agents.turns.senders import review_held_messages
 
         review_held_messages(peer)
-    if get_authorization(peer).may_act and peer.home[TurnStore].list_causes("failed", "held"):
+    if peer.home[TurnStore].list_causes("failed", "held") and get_authorization(peer).may_act:
         from peer.agents.runner.lifecycle import report_stopped_requests
 
         report_stopped_requests(peer)
     _follow_requests(peer)
-    if get_authorization(peer).may_act and peer.home[RoutineStore].has_notice():
+    if peer.home[RoutineStore].has_notice() and get_authorization(peer).may_act:
         from peer.agents.routines.approvals import send_notices
 
         send_notices(peer)
     open_calls = peer.home[CallStore].list_open()
-    if get_authorization(peer).may_act and any(map(call_states.is_unannounced, open_calls)):
+    if any(map(call_states.is_unannounced, open_calls)) and get_authorization(peer).may_act:
         from peer.agents.connections.approvals import announce_calls
 
         announce_calls(peer)
+
+
+def _list_unserved_goals(peer: LocalPeer) -> list[str]:
+    from peer.agents.teammates.goals import list_unserved_goals  # Only a due heartbeat needs it.
+
+    return list_unserved_goals(peer)
 
 
 def _update_warning(peer: LocalPeer) -> None:
@@ -155,20 +161,21 @@ def _update_warning(peer: LocalPeer) -> None:
 
 def _follow_requests(peer: LocalPeer) -> None:
     """Confirm complete cancellations, and report long waits, refused calls and failing turns."""
-    _update_warning(peer)
-    if any(cause.kind == CANCELLING for cause in peer.home[TurnStore].list_causes("awaited")):
-        from peer.agents.runner.control import settle_cancellations
+    with peer.home.db.pin_data_version():
+        _update_warning(peer)
+        if any(cause.kind == CANCELLING for cause in peer.home[TurnStore].list_causes("awaited")):
+            from peer.agents.runner.control import settle_cancellations
 
-        with peer.home.transaction():
-            settle_cancellations(peer)
-    if get_authorization(peer).may_act and list_unreported_waits(peer):
-        from peer.agents.runner.lifecycle import report_long_waits
+            with peer.home.transaction():
+                settle_cancellations(peer)
+        if list_unreported_waits(peer) and get_authorization(peer).may_act:
+            from peer.agents.runner.lifecycle import report_long_waits
 
-        report_long_waits(peer)
-    if any(cause.kind == CALL for cause in peer.home[TurnStore].list_causes("arrived")):
-        from peer.agents.final_text import report_delayed_refusals
+            report_long_waits(peer)
+        if any(cause.kind == CALL for cause in peer.home[TurnStore].list_causes("arrived")):
+            from peer.agents.final_text import report_delayed_refusals
 
-        report_delayed_refusals(peer)
+            report_delayed_refusals(peer)
 
 
 def describe_agent(peer: LocalPeer) -> AgentStatus:

@@ -7,6 +7,7 @@
     team      Combine those for one reader.
     topics    Count a member's insights, answers and ratings by topic.
     overlap   Find the open requests that resemble the reader's own.
+    goals     Find the goals on which no teammate works.
     query     Describe each member.
     formatting  Write those descriptions for a model.
     routing   Choose the member that gets a question to all or to a squad.

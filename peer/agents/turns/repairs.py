@@ -17,7 +17,9 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import build_classifier
 from soma_protocol import canonical
 
-NOTE_PROGRAM = "status"  # As the note's `agent`, it keeps the note from counting as the owner's.
+# As the `agent` of a machine's note or goal, these keep it from counting as the owner's message.
+NOTE_PROGRAM = "status"
+GOAL_PROGRAM = "charter"
 
 
 def is_hosts_note(agent: LocalPeer, request_id: str) -> bool:

@@ -118,10 +118,12 @@ def _update_lead_note(peer: LocalPeer) -> None:
         return
     home = peer.home
     deaths = sorted(home.problems.get_subjects("dead_peer"))
-    statuses = (json.loads(row.agent) for row in home.neighbours.all().values() if row.agent)
+    statuses = [json.loads(row.agent) for row in home.neighbours.all().values() if row.agent]
     has_signs = deaths or any(map(_shows_trouble, statuses))
     has_signs = has_signs or statistics.has_unsettled_assignment(home.db)
     inputs = _hash(deaths, _hash_inputs(peer)) if has_signs else "-"
+    if not has_signs and any(status.get("open_requests") for status in statuses):
+        inputs = str(peer.clock.wall_ms() // HOUR_MS)  # One of them may become overdue.
     stored, due_ms = (home.state.get(state_keys.LEAD_NOTE_INPUTS) or "- 0").split()
     if stored != inputs or 0 < int(due_ms) <= peer.clock.wall_ms():
         from peer.agents.oversight.notes import send_note

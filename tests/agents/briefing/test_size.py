@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from peer import Turn
 from peer.agents.runner import launcher, lifecycle
 from peer.agents.runner.context import RunningTurn
 from peer.agents.runner.engine.run import run_engines
@@ -17,6 +18,8 @@ from tests.support.servers.json_server import serve_json
 
 pytestmark = pytest.mark.integration
 GOAL = "Launch the new website of Miller's bakery by the end of March, and win ten more clients."
+FINDINGS = "The checkout lacks the allergens, and the photos are much too large. " * 10
+SANDBOX_BYTES = 150  # A sandboxed agent is also told what it can reach.
 TOPICS = {
     "boss": ("planning", "clients", "deadlines"),
     "writer": ("copywriting", "newsletter", "style"),
@@ -26,8 +29,26 @@ TOPICS = {
 }
 
 
-@pytest.mark.parametrize("name", ["boss", "writer"])
-def test_first_request_in_a_team_of_five_has_under_7000_bytes(five: FiveAgents, name: str) -> None:
+def delegate_work(five: FiveAgents) -> None:
+    """Let the lead hand out four long steps, and report on their long answers."""
+    others = [name for name in AGENTS if name != "boss"]
+
+    def plan(turn: Turn) -> None:
+        for name in others:
+            turn.ask(name, f"Check this, {name}. {FINDINGS}")
+
+    five.ask("boss", f"Have this checked. {FINDINGS}", plan)
+    five.sync()
+    for name in others:
+        five.take_turn(name, lambda _: f"That is right. {FINDINGS}")
+    five.sync()
+    five.take_turn("boss", lambda _: f"All agree. {FINDINGS}")
+
+
+@pytest.mark.parametrize(("name", "has_worked"), [("boss", True), ("writer", False)])
+def test_first_request_in_a_team_of_five_has_under_7000_bytes(
+    five: FiveAgents, name: str, has_worked: bool
+) -> None:
     """BRIEF-3."""
     for author, topics in TOPICS.items():
         for topic in topics:
@@ -37,6 +58,8 @@ def test_first_request_in_a_team_of_five_has_under_7000_bytes(five: FiveAgents, 
     for each in AGENTS:  # A first turn also has the digest for newcomers.
         five.take_turn(each)
         five.ask(each, "Are you ready for the bakery's launch?", lambda _: "Yes, I am ready.")
+    if has_worked:
+        delegate_work(five)
     five.sync()
     agent = five.peers[name]
     with serve_json(lambda _: build_reply("At nine.")) as (url, requests):
@@ -53,4 +76,5 @@ def test_first_request_in_a_team_of_five_has_under_7000_bytes(five: FiveAgents, 
     assert result.text == "At nine.", result
     text = json.dumps(requests[0])
     assert [part in text for part in (GOAL, "backups", "agent on server", " team")] == [True] * 4
-    assert int(requests[0]["headers"]["Content-Length"]) < 7_000
+    assert int(requests[0]["headers"]["Content-Length"]) + SANDBOX_BYTES < 7_000
+    assert ("All agree." if has_worked else "Yes, I am ready.") in text

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from peer import AgentGroup, Cluster, Fault, Scenario, Turn, simulate
+from peer.agents.request_summaries import RequestSummary
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.membership.stewards.charter_toml import CharterDraft
 from peer.membership.stewards.charters import add_goal, sign_draft
@@ -37,6 +40,7 @@ def test_goal_goes_to_the_only_agent_once_for_each_text(make_team) -> None:
         "There is a new goal, launch: Launch the page.",
         "The goal launch has changed: Launch the shop.",
     ]
+    assert "(automatic, for a goal of your owner):\n> The goal" in team.prompts["ann"][-1]
 
 
 def test_text_that_was_replaced_before_the_lead_began_is_not_planned(make_team) -> None:
@@ -96,11 +100,20 @@ def test_lead_of_another_user_does_not_get_the_owners_goal(squad, has_lead) -> N
 
 
 def plan(turn: Turn) -> str:
-    if any("has stopped responding" in message.text for message in turn.messages):
-        [stuck] = (row for row in turn.peer.list_requests() if row.agent == "writer")
-        turn.peer.cancel_request(stuck.id)
-        return turn.ask("spare", "Write.")
-    return "Launched." if turn.open_questions else turn.ask("writer", "Write.")
+    if turn.open_questions:
+        return " ".join(f"{row.agent}:{row.state}" for row in list_steps(turn))
+    if "has stopped responding" not in turn.prompt:
+        return turn.ask("writer", "Write.", after=turn.ask("spare", "Research."))
+    assert "> - writer has stopped responding." in turn.prompt
+    [(stuck, research)] = re.findall(
+        r"Your request (\w+) is stalled.* answer to (\w+)", turn.prompt
+    )
+    turn.cancel_request(stuck)
+    return turn.ask("spare", "Write.", after=research)
+
+
+def list_steps(turn: Turn) -> list[RequestSummary]:
+    return [row for row in turn.list_requests(include_finished=True) if row.agent == "spare"]
 
 
 def test_simulated_lead_gets_the_goal_and_replaces_a_dead_teammate() -> None:
@@ -115,5 +128,8 @@ def test_simulated_lead_gets_the_goal_and_replaces_a_dead_teammate() -> None:
         ],
         faults=[Fault(at="0m", agent="writer", until="2h")],
     )
-    turns = [(turn.agent.partition("@")[0], turn.outcome) for turn in simulate(scenario).turns]
-    assert turns == [(name, "done") for name in ("boss", "boss", "spare", "boss")]
+    turns = simulate(scenario).turns
+    assert [(turn.agent.partition("@")[0], turn.error) for turn in turns] == [
+        (name, "") for name in ("boss", "spare", "boss", "spare", "boss")
+    ]
+    assert turns[-1].summary == "spare:done spare:done"

@@ -9,6 +9,7 @@ import pytest
 from peer import Turn
 from peer.agents.requests.board import load_board
 from peer.interfaces.mcp import turn_tools
+from soma_protocol import HOUR_MS
 from tests.support.agents.agency import TICK_INTERVAL_MS, Agency
 
 
@@ -126,3 +127,29 @@ def test_status_says_which_of_two_leads_counts(agency: Agency) -> None:
     assert "launch: it goes to boss" in agency.machines["kay"]("charter", "sign", str(draft)).stdout
     agency.machines["kay"]("agent", "add", "scout", "--no-lead", "--yes")
     assert "as the lead" not in agency.machines["kay"]("status", "attention").stdout
+
+
+def test_lead_hears_of_a_dead_machine_without_agents(agency: Agency) -> None:
+    """ASSIGN-7."""
+    agency.remove_agent("writer")
+    name_lead(agency)
+    agency.run(2)
+    agency.off.add("studio")
+    agency.run_until(lambda: agency.prompts["boss"], TICK_INTERVAL_MS)
+    assert "> - The machine studio has stopped responding.\n> If" in agency.prompts["boss"][0]
+
+
+def test_goal_is_not_reviewed_while_another_machine_works_on_it(agency: Agency) -> None:
+    """ASSIGN-6."""
+    agency.functions["writer"] = lambda turn: "Hi." if turn.open_questions else turn.ask("kay", "?")
+    name_lead(agency)
+    agency.run(2)
+    add_goal(agency)
+    agency.run_until(lambda: agency.prompts["boss"])
+    agency.api().send("writer", "Write.", kind="question", goal="launch")
+    agency.run(4)
+    agency.run(2, 4 * HOUR_MS)
+    assert len(agency.prompts["boss"]) == 1
+    [question] = (message for message in agency.api().inbox() if message.text == "?")
+    agency.api().reply(question.id, "Yes.")
+    agency.run_until(lambda: "no work under way" in agency.prompts["boss"][-1], HOUR_MS)

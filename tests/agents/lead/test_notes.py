@@ -58,6 +58,7 @@ def test_trouble_that_ends_while_the_lead_is_paused_wakes_nobody(team: Team) -> 
     team.run(3)
     [note] = list_notes(team)
     assert (lasting in note, note.count("has failed")) == (True, 1)
+    assert "(automatic, from your machine):\n> You are the lead" in team.prompts["boss"][0]
 
 
 def test_note_of_a_killed_tick_is_sent_by_the_next(team: Team, monkeypatch) -> None:
@@ -101,10 +102,27 @@ def test_lead_that_is_woken_as_the_requester_gets_no_note_too(team: Team) -> Non
     assert (len(team.briefings["boss"]), list_notes(team)) == (2, [])
 
 
+def test_step_that_a_live_agent_has_kept_for_a_day_is_told_once(team: Team) -> None:
+    """ASSIGN-7."""
+    ids: list[str] = []
+
+    def plan(turn: Turn) -> None:
+        if not ids:
+            ids.append(turn.ask("ann", "Work."))
+
+    team.functions["boss"] = plan
+    pause_agent(team["ann"])
+    team.api().send("boss", "Plan.", kind="question")
+    team.run(23, HOUR_MS)
+    assert list_notes(team) == []
+    team.run(6, HOUR_MS)
+    [note] = list_notes(team)
+    assert f"Your request {ids[0][:8]} is stalled at ann, for a day now." in note
+
+
 @pytest.mark.parametrize("ending", ["good turn", "day"])
 def test_three_failed_turns_raise_a_warning_that_wakes_nobody_and_ends(make_team, ending) -> None:
     """ASSIGN-9."""
-
     team = make_team(ann=fail, bob=answer)
 
     def list_warnings() -> list[str]:

@@ -57,13 +57,19 @@ class Agency:
         """Return the Python API of a machine."""
         return Peer.from_local(self.peers[name])
 
+    def remove_agent(self, name: str) -> None:
+        """Remove an agent from its machine."""
+        self.peers.pop(name).home.close()
+        [machine] = (machine for machine, names in _AGENTS.items() if name in names)
+        self.machines[machine]("agent", "remove", name, "--yes")
+
     def run(self, rounds: int = 1, step_ms: int = 10_000) -> None:
         """Tick each peer that is on and let each agent take a turn, `rounds` times."""
         for _ in range(rounds):
             self.clock.advance(step_ms)
             for machine in (machine for machine in _AGENTS if machine not in self.off):
                 run_tick(self.peers[machine])
-                for name in _AGENTS[machine]:
+                for name in filter(self.peers.__contains__, _AGENTS[machine]):
                     agent = self.peers[name]
                     run_tick(agent)
                     if run_turn_in_process(agent, partial(self._take_turn, name), Peer.from_local):
