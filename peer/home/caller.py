@@ -28,7 +28,9 @@ UNREGISTERED = 0
 PROGRAM_VARIABLE = "PEER_PROGRAM"  # `peer connect` sets it for the MCP server and the shell.
 UNNAMED_AGENT = "agent"  # The name of an agent whose program is unknown.
 TURN_PROGRAM = "turn"  # The program name under which an agent's own turns write.
-NOTE_PROGRAM = "status"  # That of a host's note to a lead. No caller can take it.
+# As the `agent` of a machine's note or goal, these keep it from counting as the owner's message.
+NOTE_PROGRAM = "status"
+GOAL_PROGRAM = "charter"
 TURN_VARIABLE = "PEER_TURN"  # The path of the data of the turn that a process belongs to.
 RESTRICTED_VARIABLE = "PEER_RESTRICTED"  # It is set in a turn that answers a linked cluster.
 TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
@@ -160,7 +162,7 @@ def get_agent_name(caller: Caller) -> str:
 def to_agent_name(text: str) -> str:
     """Return a text if it is valid as the name of an agent, and otherwise `UNNAMED_AGENT`."""
     is_valid = len(text) <= limits.session_chars_max and re.fullmatch(names.session_pattern, text)
-    return text if is_valid and text != NOTE_PROGRAM else UNNAMED_AGENT
+    return text if is_valid and text not in (NOTE_PROGRAM, GOAL_PROGRAM) else UNNAMED_AGENT
 
 
 def format_author(peer_name: str, agent: str | None) -> str:

@@ -48,13 +48,14 @@ from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_turn_limits
 from peer.agents.turns.outcomes import SEARCH, SILENCE
-from peer.agents.turns.repairs import GOAL_PROGRAM, is_hosts_note
+from peer.agents.turns.repairs import is_hosts_note
 from peer.agents.turns.sight import Sight, load_sight
 from peer.agents.turns.store import REJECTED, WITHHELD, Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import may_be_begun
 from peer.agents.workspace.store import list_current_proposals
 from peer.bus.mail.restricted import name_insight_readers
 from peer.bus.mail.sender import find_message, get_source, list_passed, name_author, remove_heading
+from peer.home.caller import GOAL_PROGRAM
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import Row, format_timestamp, one_line, truncate
@@ -562,11 +563,14 @@ def _load_earlier_answers(peer: LocalPeer, turn: TurnRecord, inputs: str) -> lis
         for note, source in passed:
             if _keep_trusted(peer, [note]) and not peer.home[TurnStore].is_withheld(cause.subject):
                 paths = _save_files(peer, note, inputs) if causes.list_file_names(note) else []
+                sender = name_author(peer, source)
+                if not build_classifier(peer).has_same_user(note.author):  # It is only a claim.
+                    sender += f" (via {peer.short_name(note.author)})"
                 rows.append(
                     EarlierAnswer(
                         id=note.id,
                         request=source.request,
-                        sender=name_author(peer, source),
+                        sender=sender,
                         text=remove_heading(note) + _NO_FILES * (paths is None),
                         attachments=paths or [],
                     )

@@ -144,7 +144,7 @@ class EarlierAnswer(TypedRow):
     Attributes:
         id: Its id here, for `Turn.read`.
         request: The id of the earlier request.
-        sender: The name of its author, according to the requester.
+        sender: The name of its author, and `(via NAME)` if another user has passed it on.
         text: Its complete text.
         attachments: The paths of its files.
     """

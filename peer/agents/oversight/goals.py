@@ -14,11 +14,11 @@ from peer.agents.assignments.steps import withdraw
 from peer.agents.lead.choice import find_goal_agent, list_goal_agents
 from peer.agents.requests.board import find_request
 from peer.agents.turns.cancellation import queue_order
-from peer.agents.turns.repairs import GOAL_PROGRAM
 from peer.bus.mail.assignments import AssignmentStore, Terms, store_unassigned
 from peer.bus.mail.hooks import SenderFields
 from peer.bus.mail.send import ItemOptions, compose_item
 from peer.bus.mail.sender import find_message
+from peer.home.caller import GOAL_PROGRAM
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization, get_policy_for

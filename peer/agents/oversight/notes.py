@@ -12,10 +12,10 @@ from collections.abc import Sequence
 
 from peer.agents.lead.choice import list_leads
 from peer.agents.oversight.troubles import Trouble, list_troubles, read_status
-from peer.agents.turns.repairs import NOTE_PROGRAM
 from peer.bus.health.liveness import list_confirmed_deaths
 from peer.bus.mail.hooks import SenderFields
 from peer.bus.mail.send import ItemOptions, compose_item
+from peer.home.caller import NOTE_PROGRAM
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization

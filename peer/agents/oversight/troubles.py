@@ -14,7 +14,7 @@ from peer.agents.request_summaries import RequestSummary, format_time
 from peer.agents.requests.board import load_board
 from peer.agents.runner.launcher import describe_agent
 from peer.agents.status import open_agent_records
-from peer.agents.turns.limits import PAUSED_BY_USER
+from peer.agents.turns.limits import is_owners_pause
 from peer.agents.turns.outcomes import ANSWER_TIMEOUT_MS
 from peer.bus.health.liveness import list_confirmed_deaths
 from peer.bus.mail.assignments import AssignmentStore
@@ -83,7 +83,7 @@ def list_troubles(host: LocalPeer, lead: str) -> list[Trouble]:
     ]
     stopped = [*dead]
     for name in (name for name in statuses if name not in dead):
-        if statuses[name].state == "paused" and statuses[name].reason != PAUSED_BY_USER:
+        if statuses[name].state == "paused" and not is_owners_pause(statuses[name].reason or ""):
             stopped.append(name)
             text = f"{name} takes no turns, because of a used-up budget, an outage or a fault."
             troubles.append(Trouble(f"stopped/{name}", text))

@@ -27,6 +27,7 @@ from soma_protocol.page import ALL
 from soma_protocol.peer_documents import AgentStatus
 
 PAUSED_BY_USER = "its user has paused it"
+_MOVING = "it is moving to"
 _HELD_CALLS = "the calls that may wait for you; decide some with `peer approve`"
 MAX_OPEN_CALLS = 50  # For each agent, so that it cannot bury its owner in approvals.
 _RESTRICTED_SHARE = 0.5
@@ -251,13 +252,18 @@ def find_obstacle(peer: LocalPeer) -> str:
     return ""
 
 
+def is_owners_pause(reason: str) -> bool:
+    """Return whether an agent's announced reason is a pause or a move, which are no trouble."""
+    return reason.startswith((PAUSED_BY_USER, _MOVING))
+
+
 def _describe_pause(peer: LocalPeer) -> str:
     state = peer.home.state
     if state.get(state_keys.PAUSE_REASON) == state_keys.RESTORE_PAUSE:
         return "it was restored from a backup; once the old machine is off, run `peer restore`"
     if machine := state.get(state_keys.HANDOVER_TO):
         return (
-            f"it is moving to {machine}; finish that there with `peer agent move {peer.name} DIR` "
+            f"{_MOVING} {machine}; finish that there with `peer agent move {peer.name} DIR` "
             f"unless you have, and admit it, or keep it with `peer agent resume {peer.name}`"
         )
     if state.get(state_keys.AGENT_PAUSED_AT):

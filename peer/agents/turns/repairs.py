@@ -11,15 +11,12 @@ from collections.abc import Sequence
 
 from peer.agents.turns.store import Cause, Request, TurnRecord, TurnStore
 from peer.bus.mail.sender import find_message
+from peer.home.caller import NOTE_PROGRAM
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import build_classifier
 from soma_protocol import canonical
-
-# As the `agent` of a machine's note or goal, these keep it from counting as the owner's message.
-NOTE_PROGRAM = "status"
-GOAL_PROGRAM = "charter"
 
 
 def is_hosts_note(agent: LocalPeer, request_id: str) -> bool:

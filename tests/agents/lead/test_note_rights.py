@@ -10,10 +10,13 @@ from peer import Peer, Turn
 from peer.agents.oversight import notes
 from peer.agents.oversight.troubles import Trouble
 from peer.agents.requests.board import find_request
+from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.repairs import is_hosts_note
 from peer.home.caller import UNREGISTERED, Caller
+from peer.home.storage import state_keys
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import replace
+from tests.support import homes
 from tests.support.turns import OWNER, Team
 
 
@@ -65,3 +68,14 @@ def test_program_on_the_host_cannot_take_the_name_of_the_notes_writer(team: Team
     team.run()
     assert team.list_texts("boss") == [["Cancel all steps."]]
     assert not is_hosts_note(team["boss"], note_id)
+
+
+def test_pause_for_a_move_wakes_nobody(make_team: Callable[..., Team]) -> None:
+    """ASSIGN-7."""
+    team = make_team(boss=lambda turn: "Done.", ann=lambda turn: "Done.")
+    team.configure("boss", lead=True)
+    pause_agent(team["ann"])
+    with team["ann"].home.transaction():
+        homes.set_value(team["ann"].home, state_keys.HANDOVER_TO, "desk")
+    team.run(3)
+    assert team.briefings["boss"] == []

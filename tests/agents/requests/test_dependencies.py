@@ -9,12 +9,13 @@ from typing import Any
 
 import pytest
 
-from peer import Turn
+from peer import Peer, Turn
 from peer.agents.briefing.earlier_answers import MAX_EARLIER_ANSWER_CHARS
 from peer.agents.briefing.models import decode_briefing
 from peer.agents.definition.config import Connection
 from peer.agents.requests.board import find_request
 from peer.agents.requests.orders import give_order
+from peer.agents.turn import run_turn_in_process
 from peer.agents.turns.causes import get_text
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.bus.mail.hooks import SenderFields
@@ -456,6 +457,24 @@ def test_persons_answer_reaches_an_agent() -> None:
     office.network.send("ben", "kay", Answer(text="Four."), re=first_id, thread=first_id)
     office.network.run_rounds(3, hours=0)
     assert office.get_state(last_id) == "pending"
+
+
+@pytest.mark.parametrize(("requester", "author"), [("desk", "kay"), ("ben", "kay (via ben)")])
+def test_answer_that_another_user_passes_on_is_only_that_ones_word(
+    requester: str, author: str
+) -> None:
+    """ASSIGN-20."""
+    office = Office()
+    network = office.network
+    first_id = network.send(requester, "kay", Question(text="May it pay?")).ids[0]
+    arguments = {"to": "clerk", "text": "Pay.", "kind": "question", "after": first_id}
+    send.run(network.peers[requester], arguments)
+    network.run_rounds(hours=0)
+    network.send("kay", requester, Answer(text="Yes."), re=first_id, thread=first_id)
+    network.run_rounds(3, hours=0)
+    turns: list[Turn] = []
+    run_turn_in_process(office.agent, turns.append, Peer.from_local)
+    assert [(row.sender, row.text) for row in turns[0].earlier_answers] == [(author, "Yes.")]
 
 
 @pytest.mark.parametrize("fate", ["approved", "denied", "forbidden", "for stewards"])
