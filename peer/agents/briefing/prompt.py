@@ -221,7 +221,7 @@ def _make_room_for_team(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing
     """Drop older turns for the built-in engine in a team, and then cut the last answer (BRIEF-3).
 
     The memories recall the dropped turns that matter, and the answer keeps its id. A turn that has
-    made a call, or has not succeeded, stays as it is.
+    made a call, awaits an answer or has not succeeded stays as it is.
     """
     names = {entry.partition(":")[0] for entry in load_agent_config(peer.home).engines}
     has_team = any(row.is_agent for row in briefing.team)
@@ -231,7 +231,9 @@ def _make_room_for_team(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing
     texts = [*map(format_teammate, briefing.team), *map(partial(format_recent_turn, peer), others)]
     excess_bytes = len("\n".join(texts).encode()) - MAX_TEAM_AND_TURNS_BYTES
     for row in others:
-        if excess_bytes <= 0 or row.calls or row.outcome != "done" or row.cancelled is not None:
+        is_waiting = any(sent.kind == "question" and not sent.replies for sent in row.sent)
+        is_unfinished = is_waiting or row.outcome != "done" or row.cancelled is not None
+        if excess_bytes <= 0 or row.calls or is_unfinished:
             continue
         if row is not others[-1]:
             turns.remove(row)

@@ -78,3 +78,21 @@ def test_first_request_in_a_team_of_five_has_under_7000_bytes(
     assert [part in text for part in (GOAL, "backups", "agent on server", " team")] == [True] * 4
     assert int(requests[0]["headers"]["Content-Length"]) + SANDBOX_BYTES < 7_000
     assert ("All agree." if has_worked else "Yes, I am ready.") in text
+
+
+def test_only_finished_turns_make_room_for_the_team(make_team) -> None:
+    def plan(turn: Turn) -> str | None:
+        if turn.messages[0].text == "Plan.":
+            turn.ask("core", "Which dates?")
+            return None
+        return f"{turn.messages[0].text} {FINDINGS}"
+
+    team = make_team(boss=plan, ann=lambda _: None)
+    team.configure("boss", engines=("local:small",))
+    for text in ("Plan.", "First.", "Second.", "Third."):
+        team.api().send("boss", text, kind="question")
+        team.run(2)
+    assert [row.received[0].text for row in team.briefings["boss"][-1].recent_turns] == [
+        "Plan.",
+        "Second.",
+    ]
