@@ -18,6 +18,7 @@ from peer.agents.turns.causes import drop_message, get_text, release_cause
 from peer.agents.turns.outcomes import SILENCE, continue_requests
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import Cause, TurnStore
+from peer.bus.mail.approvals import RemoteApprovals
 from peer.bus.mail.assignments import AssignmentStore, is_offered_here
 from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, list_passed, load_readable_head
@@ -46,6 +47,7 @@ from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
 _SCANNED_ITEMS = 200  # Of one teammate, the newest.
+_SENDER_SUMMARY = "{} wants to write to {}, now and in future"
 _MAX_NOTES = 12  # An approval takes only 16 notes to another machine.
 
 
@@ -205,7 +207,7 @@ def _list_sender_approvals(host: LocalPeer, agent: LocalPeer) -> Iterator[Approv
             host,
             SENDER_KIND,
             f"{agent.name}/{sender.name}",
-            f"{sender.name} wants to write to {agent.name}, now and in future",
+            _SENDER_SUMMARY.format(sender.name, agent.name),
             get_text(message),
             content=[message.id, scope],
             details=scope,
@@ -294,7 +296,6 @@ def _describe_private_data(outlet: OutletFilter) -> list[str]:
 
 def find_approval_id(host: LocalPeer, agent: LocalPeer, sender: str) -> str:
     """Return the id of an approval for which a sender's messages to an agent wait, or ""."""
-    approvals = _list_open_approvals(host, agent)
     held = (
         message
         for _, message in _list_held_messages(agent)
@@ -303,7 +304,28 @@ def find_approval_id(host: LocalPeer, agent: LocalPeer, sender: str) -> str:
     authors = {
         agent.short_name(text.author) for message in held for text in _list_texts(agent, message)
     }
+    if get_authorization(host).get_host(agent.name) != host.name:
+        return _find_remote_approval_id(host, agent.name, {sender, *authors})
+    approvals = _list_open_approvals(host, agent)
     return next((each.id for each in approvals if each.agent in (sender, agent.name, *authors)), "")
+
+
+def _find_remote_approval_id(host: LocalPeer, name: str, authors: set[str]) -> str:
+    """Choose among the approvals that have arrived, since an agent's copy cannot yield an ID."""
+    summaries = {_SENDER_SUMMARY.format(author, name) for author in authors}
+    copies = [each for each in RemoteApprovals(host).list_approvals() if each.state == "open"]
+    for copy in copies:
+        kind = copy.details["kind"]
+        if (kind, copy.agent) == (OUTLET_KIND, name) or (
+            kind == SENDER_KIND and copy.summary in summaries
+        ):
+            return copy.id
+    grants = TeamAcceptance(host).open_grants
+    if not any(each.agent == name and each.sender in ("", *authors) for each in grants):
+        return ""
+    ids = [copy.id for copy in copies if copy.details["kind"] == TEAM_KIND]
+    ids += (each.id for each in TeamApprovals(host).list_approvals() if each.state == "open")
+    return next(iter(ids), "")
 
 
 def list_unaccepting(sender: LocalPeer, names: Iterable[str]) -> Iterator[str]:

@@ -197,8 +197,10 @@ def _predict_from_state(peer: LocalPeer, name: str, to_session: str) -> str | No
     try:
         fields = _read_heartbeat(peer, name)
         return _explain_absence(peer, fields) or ask_hooks(fields)
-    except MissingError:
-        return "offline"
+    except MissingError:  # An agent that was just admitted runs if its machine does.
+        host = get_authorization(peer).get_host(name)
+        reason = _predict_from_state(peer, host, "") if host not in ("", name) else "offline"
+        return reason if reason in ("offline", "left") else None
     except _HEARTBEAT_ERRORS:
         return None  # The next tick reports an unreadable or malformed heartbeat.
 

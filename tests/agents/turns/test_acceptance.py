@@ -119,3 +119,29 @@ def test_denial_refuses_what_waits_there_and_leaves_single_approvals(agency: Age
     agency.send("lead", "ops")
     assert list_summaries(agency) == []
     assert (agency.read("ops"), agency.read("writer")) == (["lead to ops"], ["lead to writer"])
+
+
+def list_awaited_ids(agency: Agency) -> set[str]:
+    rows = agency.laptop("request", "list", "--json").json
+    return {wait["id"] for row in rows for wait in row["waiting_for"] if wait["kind"] == "approval"}
+
+
+def test_request_on_another_machine_names_an_approval_that_exists(agency: Agency) -> None:
+    [approval] = list_open(agency.laptop)
+    assert list_awaited_ids(agency) == {approval["id"]}
+    agency.laptop("approve", approval["id"], "--deny")
+    agency.sync(3)
+    agency.send("books", "ops", "writer")
+    assert any("wants to write" in summary for summary in list_summaries(agency))
+    assert list_awaited_ids(agency) == {row["id"] for row in list_open(agency.laptop)}
+
+
+def test_agent_without_a_heartbeat_is_not_offline_while_its_machine_runs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    agency = Agency(tmp_path, monkeypatch)
+    agency.add(agency.server, helper=MODEL)
+    agency.sync()
+    agency.laptop("approve", *(row["id"] for row in list_open(agency.laptop)))
+    result = agency.laptop("send", "helper", "Hello.")
+    assert "offline" not in result.stdout + result.stderr
