@@ -276,6 +276,7 @@ def format_briefing(
     may_rate = not load_turn_origin(peer.home).is_outsiders
     has_others = any(row.sender != peer.name for row in briefing.insights)
     rating_hints = {_format_rating_hint(config)} - {*opening} if may_rate and has_others else ()
+    insights = [*_format_insights(briefing, may_rate=may_rate)]  # A digest may have them all.
     alerts_title = _ALERTS_TITLE.format(
         alert="raise_alert" if config.engines else "peer message alert"
     )
@@ -289,7 +290,7 @@ def format_briefing(
         ("commands", _COMMANDS_TITLE, format_command_hints(hints, turn_folder)),
         ("skill", "Before you use a CalDAV calendar", [f"Read {skill_path}"] * bool(skill_path)),
         *_format_sections(briefing, is_introduction=True),
-        ("insights", "Insights", [*_format_insights(briefing, may_rate=may_rate), *rating_hints]),
+        ("insights", "Insights" if insights else "", [*insights, *rating_hints]),
         *_format_sections(briefing, is_introduction=False),
         ("proposals", "Changes that you have proposed", map(_format_proposal, briefing.proposals)),
         ("open_alerts", alerts_title, map(_format_alert, briefing.open_alerts)),
@@ -316,7 +317,7 @@ def format_briefing(
         if omitted := briefing.omitted.get(name):
             lines.append(f"({omitted} more are not shown)")
         if lines:
-            parts.append("\n".join([f"# {title}", *lines]))
+            parts.append("\n".join([f"# {title}", *lines] if title else lines))
     return "\n\n".join(parts) + "\n"
 
 

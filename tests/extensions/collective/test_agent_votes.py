@@ -160,3 +160,15 @@ def test_many_decisions_are_shown_as_far_as_the_whole_briefing_fits(make_team) -
     assert {state for _, state in shown} == {"agreed"}
     assert len(shown) + team.briefings["lead"][-1].omitted["votes"] == 30
     assert abs(len(team.prompts["lead"][-1].encode()) - MAX_BRIEFING_BYTES) < 200
+
+
+@pytest.mark.costly
+def test_no_empty_section_follows_a_digest_that_has_all_insights(make_team) -> None:
+    team = make_team(senior=lambda turn: turn.share("Logs rotate.") and None, newcomer=rest)
+    wake(team, "senior")
+    team.run()
+    team.configure("newcomer", engines=("claude",))
+    team.api().send("newcomer", "Do logs rotate?")
+    team.run()
+    assert "`rate_insight`" in team.prompts["newcomer"][0]
+    assert "# Insights\n" not in team.prompts["newcomer"][0]
