@@ -192,7 +192,8 @@ def format_time(time_ms: int) -> str:
 def describe_wait(wait: Wait) -> str:
     """Return the phrase of a wait, with as much of its subject's id as a command needs."""
     name = wait.id if wait.kind in ("approval", "reminder") else wait.id[:8]
-    return f"{wait.text} ({name})" if name else wait.text
+    is_named = wait.kind == "request" and wait.text.endswith(name)
+    return f"{wait.text} ({name})" if name and not is_named else wait.text
 
 
 def get_title(message: StoredMessage) -> str:
@@ -333,10 +334,14 @@ def _explain_state(
         return one_line(f"{outcome} after an error: {error}".removesuffix(": "), 2 * TITLE_CHARS)
     if state == "queued" and all(cause.state != "pending" for cause in inputs):
         awaited = {cause.subject for cause in unfinished}
-        calls = [call for call in agent.home[CallStore].list_open() if call.subject in awaited]
+        open_calls = agent.home[CallStore].list_open()
+        calls = [call for call in open_calls if call.subject in awaited]
         if problem := next((call.reason for call in calls if call.is_queued), ""):
             return one_line(f"its mail waits to be sent: {problem}", 2 * TITLE_CHARS)
-        return "its call is being made"
+        journal_ids = {cause.journal_id for cause in inputs}
+        if calls or any(call.journal_id in journal_ids for call in open_calls):
+            return "its call is being made"
+        return "it has nothing left to wait for, and is about to continue"
     if state == "queued" and min(cause.due_at for cause in inputs) > agent.clock.wall_ms():
         return "it is postponed"
     return ""

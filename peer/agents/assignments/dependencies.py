@@ -46,6 +46,26 @@ def explain_failure(assignment: Assignment) -> str:
     return next((f"request {each.id[:8]} {FAILURES[each.state]}" for each in failed), "")
 
 
+def explain_wait(peer: LocalPeer, assignment: Assignment) -> str:
+    """Return what a blocked assignment waits for. An answer may be here before its report is."""
+    awaited = [each for each in assignment.after if each.state != ANSWERED]
+    if unanswered := [each for each in awaited if not _is_unconfirmed(peer, each)]:
+        names = " and ".join(f"request {each.id[:8]}" for each in unanswered)
+        return f"it waits for the answer to {names}"
+    names = " and ".join(f"request {each.id[:8]}" for each in awaited)
+    agents = " and ".join(dict.fromkeys(peer.short_name(each.agent) for each in awaited))
+    verb = "are" if awaited[1:] else "is"
+    return f"{names} {verb} answered, and it waits only for {agents} to confirm that"
+
+
+def _is_unconfirmed(peer: LocalPeer, dependency: Dependency) -> bool:
+    """Return whether the answer to an own question is here, but not yet its agent's report."""
+    is_unreported = dependency.agent and not dependency.report
+    question = find_message(peer, dependency.id) if is_unreported else None
+    answer = list_received_answer(peer, question) if question and question.is_local else []
+    return bool(answer) and not _find_follow_up(peer, dependency, answer[-1].row_id)
+
+
 def follow_dependencies(peer: LocalPeer, assignment: Assignment) -> Assignment:
     """Return an assignment with the present states of its dependencies, and ask for reports."""
     after = tuple(_follow(peer, assignment, each) for each in assignment.after)

@@ -29,7 +29,7 @@ from peer.agents.assignments.listings import (
 from peer.agents.peers import find_owner
 from peer.agents.teammates.routing import rank_members
 from peer.agents.turns.outcomes import SILENCE, is_given_up
-from peer.agents.turns.states import apply_event
+from peer.agents.turns.states import FINISHED_STATES, apply_event, load_state
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.assignments import (
     UNASSIGNED,
@@ -143,9 +143,8 @@ def _await_dependencies(peer: LocalPeer, assignment: Assignment) -> Assignment:
     assignment = dependencies.follow_dependencies(peer, assignment)
     if reason := dependencies.explain_failure(assignment):
         return assignment._replace(state="failed", reason=reason)
-    if ids := assignment.awaited_ids:
-        names = " and ".join(f"request {each[:8]}" for each in ids)
-        return assignment._replace(reason=f"it waits for the answer to {names}")
+    if assignment.awaited_ids:
+        return assignment._replace(reason=dependencies.explain_wait(peer, assignment))
     return assignment._replace(state="queued", reason="")
 
 
@@ -370,6 +369,8 @@ def control_assignment(peer: LocalPeer, request_id: str, action: str) -> Control
         text = f"{name} is done" if stored.state == "done" else f"{name} has not failed"
     elif stored.assignee:
         text = f"{assignee} may have begun {name}; check that, cancel it and send a new one"
+    elif any(each.state == "cancelled" for each in stored.after):
+        text = f"{name} comes after a request that was cancelled; send a new one"
     elif (retried := _retry(peer, stored)).state == "failed":
         text = f"{name} has failed again: {retried.reason}"
     else:
@@ -396,11 +397,15 @@ def withdraw(peer: LocalPeer, request_id: str) -> None:
 def _retry(peer: LocalPeer, stored: Assignment) -> Assignment:
     """Start again with a failed assignment of the local peer that has no assignee."""
     changed = stored._replace(state="queued", reason="", watched="", epoch=peer.home.state.epoch)
-    _restart_wait(peer, stored.id)
     if stored.after:
         after = tuple(Dependency(each.id, each.agent) for each in stored.after)
         changed = changed._replace(state="blocked", after=after)
-    return save(peer, stored, changed)
+    changed = save(peer, stored, changed)
+    # It may still fail, so a finished parent waits again only once the question is assigned.
+    is_over = stored.parent and load_state(peer, stored.parent) in FINISHED_STATES
+    if not (changed.is_finished or is_over):
+        _restart_wait(peer, stored.id)
+    return changed
 
 
 def _report_change(peer: LocalPeer, assignment: Assignment) -> None:

@@ -48,7 +48,7 @@ from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_turn_limits
 from peer.agents.turns.outcomes import SEARCH, SILENCE
-from peer.agents.turns.repairs import is_hosts_note
+from peer.agents.turns.repairs import is_hosts_note, list_added_steps
 from peer.agents.turns.sight import Sight, load_sight
 from peer.agents.turns.store import REJECTED, WITHHELD, Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import may_be_begun
@@ -405,6 +405,11 @@ def list_journal(
         calls = peer.home[CallStore].list_in_journal(journal_id)
         details = {call.entry_id: _describe_call(peer, call) for call in calls}
         actions += describe_actions(peer, entries, details)
+    added = list_added_steps(peer, turns)
+    for repair, entries in added.items():
+        actions += describe_actions(peer, entries)
+        is_private = peer.home[TurnStore].select_event_requests([turn.request_id])
+        turns = sorted([*turns, repair._replace(summary="", error="") if is_private else repair])
     rejected_ids = {each.id for each in turns if each.is_rejected}
     for action in actions:
         if action["turn"] in rejected_ids and action["id"] is None:
@@ -425,6 +430,7 @@ def list_journal(
     for earlier in turns:
         own = [row for row in kept if row.turn == earlier.id]
         is_first = earlier.id == earlier.journal_id != turn.journal_id
+        is_first = is_first and all(earlier.id != repair.id for repair in added)
         inputs = _quote_inputs(peer, earlier.journal_id) if is_first else []
         if earlier.id < before_id and (own or inputs or earlier.id >= before_id - MAX_RECENT_TURNS):
             fields = _describe_turn(earlier)

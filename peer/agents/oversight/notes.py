@@ -28,8 +28,9 @@ MAX_TROUBLES_PER_NOTE = 40  # The rest follows in the next one.
 _COPY_WAIT_MS = 5 * 60_000
 _HEADING = "You are the lead, and your team has new trouble. Your owner sees it too."
 _ADVICE = """\
-If work should not wait, first cancel your request and those that come after it; you need not wait \
-for a confirmation. Then ask a teammate that can work, with `after` for the steps that it needs. \
+If work should not wait, first cancel your request, which also cancels those that come after it; \
+you need not wait for a confirmation. Then send those steps again to teammates that can work, each \
+with `after` for the steps that it needs. \
 Your original request continues with the new answers. You cannot cancel the requests of others."""
 
 

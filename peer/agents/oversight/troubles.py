@@ -10,6 +10,7 @@ import json
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from peer.agents.assignments.dependencies import ANSWERED
 from peer.agents.request_summaries import RequestSummary, format_time
 from peer.agents.requests.board import load_board
 from peer.agents.runner.launcher import describe_agent
@@ -17,7 +18,7 @@ from peer.agents.status import open_agent_records
 from peer.agents.turns.limits import is_owners_pause
 from peer.agents.turns.outcomes import ANSWER_TIMEOUT_MS
 from peer.bus.health.liveness import list_confirmed_deaths
-from peer.bus.mail.assignments import AssignmentStore
+from peer.bus.mail.assignments import AssignmentStore, Dependency
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_count
@@ -101,11 +102,11 @@ def list_troubles(host: LocalPeer, lead: str) -> list[Trouble]:
     return troubles
 
 
-def _load_dependencies(host: LocalPeer, lead: str) -> dict[str, list[str]]:
+def _load_dependencies(host: LocalPeer, lead: str) -> dict[str, tuple[Dependency, ...]]:
     """Return the earlier steps of each of the lead's open requests, which it may have forgotten."""
     with open_agent_records(host, lead) as agent:
         assignments = agent.home[AssignmentStore].list_open() if agent else []
-    return {each.id: [earlier.id for earlier in each.after] for each in assignments}
+    return {each.id: each.after for each in assignments}
 
 
 def _list_overdue(requests: Mapping[str, RequestSummary], now_ms: int) -> set[str]:
@@ -125,7 +126,7 @@ def _list_stalls(
     lead: str,
     stopped: list[str],
     overdue: set[str],
-    dependencies: Mapping[str, list[str]],
+    dependencies: Mapping[str, tuple[Dependency, ...]],
 ) -> Iterator[Trouble]:
     """Yield the open requests of the agents that take no turns, and the overdue ones."""
     for request in requests.values():
@@ -141,11 +142,19 @@ def _list_stalls(
         if any(wait.kind == "approval" for wait in request.waiting_for):
             text += " It waits for your owner's decision."
         if earlier := dependencies.get(request.id):
-            text += f" It needs the answer to {' and '.join(each[:8] for each in earlier)}."
-        for other in requests.values():
-            if other.sender == lead and other is not parent and _waits_for(other, request):
-                text += f" Your request {other.id[:8]} comes after it."
+            text += (
+                f" Its replacement should come `after` {', and '.join(map(_name_step, earlier))}."
+            )
+        chain = {request.id}
+        for step_id, after in dependencies.items():  # A step follows its dependencies.
+            if any(each.id in chain for each in after):
+                chain.add(step_id)
+                text += f" Your request {step_id[:8]} comes after it."
         yield Trouble(f"stalled/{request.id}", text)
+
+
+def _name_step(step: Dependency) -> str:
+    return f"{step.id[:8]}, which is {'done' if step.state == ANSWERED else 'still open'}"
 
 
 def _list_failures(requests: Mapping[str, RequestSummary], lead: str) -> Iterator[Trouble]:

@@ -85,6 +85,8 @@ def load_board(
         assignments = view.read_assignments(
             AssignmentStore.list_all if include_finished else AssignmentStore.list_unsettled
         )
+        if not include_finished:
+            assignments = [each for each in assignments if not view.is_leftover(each)]
         unstored = list(view.list_unstored(requests))
         if include_finished:
             unstored += view.list_asked({each.id for each in (*requests, *unstored)})
@@ -218,6 +220,19 @@ class _View:
         for name in () if self._is_agent else self._names:
             visible |= {each.id: each for each in self._records.read(name, read_own) or ()}
         return list(visible.values())
+
+    def is_leftover(self, assignment: Assignment) -> bool:
+        """Return whether an agent's step has failed unassigned, and its parent has ended."""
+        if assignment.state != "failed" or not assignment.parent:
+            return False
+
+        def check(agent: LocalPeer) -> bool:
+            return assignment.id in agent.home[TurnStore].list_leftover_steps(agent.address)
+
+        if self._is_agent:
+            return check(self._viewer)
+        name = self._viewer.short_name(assignment.requester)
+        return name in self._names and bool(self._records.read(name, check))
 
     def merge(
         self,

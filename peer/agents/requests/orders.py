@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Literal, NamedTuple
 
 from peer.agents.assignments.answers import list_received_answer
-from peer.agents.assignments.steps import control_assignment
+from peer.agents.assignments.steps import control_assignment, withdraw
 from peer.agents.journal.replay import find_calling_turn
 from peer.agents.request_summaries import RequestSummary
 from peer.agents.requests.board import find_holder, find_request
@@ -24,6 +24,7 @@ from peer.agents.turns.causes import collect_causes
 from peer.agents.turns.repairs import find_parent_id, is_hosts_note, record_cancelled_step
 from peer.agents.turns.requests import check_may_end
 from peer.agents.turns.store import Request, TurnStore
+from peer.bus.mail.assignments import AssignmentStore
 from peer.bus.mail.attachments import AttachmentSource
 from peer.bus.mail.cancel import cancel_message
 from peer.bus.mail.send import Sent, send_items
@@ -47,12 +48,14 @@ class Order(NamedTuple):
         request: The request as it was before.
         result: Its agent's reply, or None until that has come.
         message_id: The id of the `control`, or "" if none was needed.
+        later_ids: An agent's steps that have waited for the request, and are cancelled with it.
     """
 
     request: RequestSummary
     action: OrderAction
     result: ControlResult | None
     message_id: str = ""
+    later_ids: tuple[str, ...] = ()
 
 
 def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
@@ -69,8 +72,37 @@ def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
         HumanNeededError: The caller is an agent, and another peer has asked for the request.
     """
     request = find_request(viewer, prefix)
+    later_ids: tuple[str, ...] = ()
     if is_agent_home(viewer.home):
-        _check_child(viewer, request, action)
+        if action == "cancel" and request.state != "done":
+            later_ids = _list_later_steps(viewer, request.id)
+        _check_child(viewer, request.id, action)
+        if action == "cancel":
+            _remember_repair(viewer, request.id)
+    order = _route_order(viewer, request, action)
+    if order.result is None or order.result.is_applied:
+        order = order._replace(later_ids=later_ids)
+    if order.later_ids or viewer.home[AssignmentStore].find(request.id):
+        with viewer.home.transaction():
+            for step_id in order.later_ids:
+                withdraw(viewer, step_id)
+            follow_assignments(viewer)
+    return order
+
+
+def _list_later_steps(agent: LocalPeer, request_id: str) -> tuple[str, ...]:
+    """Return the steps that wait for a request, also through others, and that the agent may end."""
+    ids = [request_id]
+    for step in agent.home[AssignmentStore].list_unsettled():  # A step follows its dependencies.
+        is_waiting = step.requester == agent.address and not step.assignee
+        if is_waiting and any(each.id in ids for each in step.after):
+            with suppress(HumanNeededError):
+                _check_child(agent, step.id, "cancel")
+                ids.append(step.id)
+    return tuple(ids[1:])
+
+
+def _route_order(viewer: LocalPeer, request: RequestSummary, action: OrderAction) -> Order:
     if holder := find_holder(viewer, request):
         return _give_holders_order(viewer, request, action, holder)
     message = find_message(viewer, request.id)
@@ -94,22 +126,33 @@ def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
     return _send_order(viewer, request, action, request.agent)
 
 
-def _check_child(agent: LocalPeer, request: RequestSummary, action: OrderAction) -> None:
+def _find_parent(agent: LocalPeer, request_id: str) -> Request | None:
+    store = agent.home[TurnStore]
+    parent = store.find_request(find_parent_id(agent, request_id))
+    return parent or store.find_sending_request(request_id)
+
+
+def _remember_repair(agent: LocalPeer, request_id: str) -> None:
+    """Let the next questions of a turn on the host's note replace a step that it cancels."""
+    turn, parent = find_calling_turn(agent), _find_parent(agent, request_id)
+    if turn and parent and parent.id != turn.request_id and is_hosts_note(agent, turn.request_id):
+        record_cancelled_step(agent, turn.request_id, parent.id)
+
+
+def _check_child(agent: LocalPeer, request_id: str, action: OrderAction) -> None:
     """Keep a turn for a teammate or an outsider from controlling the children of other work."""
     store, turn = agent.home[TurnStore], find_calling_turn(agent)
     served = store.find_request(turn.request_id) if turn else None
-    parent = store.find_request(find_parent_id(agent, request.id))
-    parent = parent or store.find_sending_request(request.id)
+    parent = _find_parent(agent, request_id)
     if turn and served and served.origin:
-        check_may_end(agent, turn, parent.id if parent else request.id, f"request {request.id[:8]}")
+        check_may_end(agent, turn, parent.id if parent else request_id, f"request {request_id[:8]}")
     if not (turn and served and parent) or parent.id == served.id:
         return
     if is_hosts_note(agent, served.id):  # Like a routine, it comes from the owner's definition.
-        if action == "cancel":
-            record_cancelled_step(agent, served.id, parent.id)
-    elif not (served.is_by_owner or served.requester in ("", parent.requester)):
+        return
+    if not (served.is_by_owner or served.requester in ("", parent.requester)):
         raise HumanNeededError(
-            f"only the owner or its parent's requester can {action} request {request.id[:8]}"
+            f"only the owner or its parent's requester can {action} request {request_id[:8]}"
         )
 
 
@@ -128,9 +171,7 @@ def _give_holders_order(
     """Give an order to the requester with a full address, because no agent has the request."""
     if holder == viewer.address:
         with viewer.home.transaction():
-            result = control_assignment(viewer, request.id, action)
-            follow_assignments(viewer)
-        return Order(request, action, result)
+            return Order(request, action, control_assignment(viewer, request.id, action))
     names = [*list_own_agents(viewer), *list_own_machines(viewer)]
     if viewer.short_name(holder) not in names:
         raise HumanNeededError(f"only {request.sender} can {action} request {request.id[:8]}")

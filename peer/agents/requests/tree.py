@@ -11,12 +11,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from datetime import datetime
 
+from peer.agents.request_summaries import summarize_assignment
 from peer.agents.requests.board import RequestSummary, find_request
 from peer.agents.requests.models import NEEDS_OWNER, RequestTrace, Span
 from peer.agents.requests.records import Mail, TeamRecords, Work
 from peer.agents.requests.store import RequestStore
 from peer.agents.turns.outcomes import SILENCE
 from peer.agents.turns.store import TurnStore
+from peer.bus.mail.assignments import AssignmentStore, normalize
 from peer.bus.mail.message import Message
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
@@ -188,10 +190,13 @@ class _Tracer:
         span = self._describe_message(mail) if mail else _describe_missing(item_id, holder)
         if depth >= MAX_DEPTH or len(self._shown) > MAX_MESSAGES:
             return _add_gap(span, "The request is too large, so any later steps are left out.")
+        work = self._list_work(item_id, mail.message if mail else None)
+        if mail and not work and (step := self._find_unstarted(mail.message)):
+            remarks = (step.reason,) if step.reason else ()
+            return replace(span, state=step.state, remarks=remarks)
         if mail and mail.state in _UNSENT_STATES:
             state, remark = _UNSENT_STATES[mail.state]
             return replace(span, state=state, remarks=(remark,))
-        work = self._list_work(item_id, mail.message if mail else None)
         if work := [each for each in work if within in (None, each.request.parent_id)]:
             span = self._add_work(span, work, depth)
         if mail is None:
@@ -206,6 +211,17 @@ class _Tracer:
             replies = self._build_replies(message, within or item_id, depth)
             span = _add_children(span, list(replies))
         return span if request_id else self._add_wait(span, message, is_root=within is None)
+
+    def _find_unstarted(self, message: Message) -> RequestSummary | None:
+        """Return a question as its requester knows it, if nobody has it or it was cancelled."""
+
+        def find(peer: LocalPeer) -> RequestSummary | None:
+            step = peer.home[AssignmentStore].find(message.id)
+            if step is None or (step.assignee and step.state != "cancelled"):
+                return None
+            return summarize_assignment(self._records.host, normalize(step))
+
+        return self._records.read(message.sender, find) if message.kind == "question" else None
 
     def _describe_message(self, mail: Mail) -> Span:
         message = mail.message

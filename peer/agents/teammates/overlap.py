@@ -12,6 +12,7 @@ from peer.agents.teammates.records import TeamRequest
 from peer.agents.teammates.team import Team
 from peer.agents.turns.causes import get_text
 from peer.agents.turns.store import TurnStore
+from peer.bus.health.liveness import UNRESPONSIVE_STATES
 from peer.bus.mail.sender import find_message
 from peer.knowledge.insights.team_work import MAX_OVERLAPS, measure_overlap
 
@@ -31,6 +32,7 @@ def find_similar(team: Team, request_id: str, names: Sequence[str]) -> list[Team
             if not each.request.routine and measure_overlap(text, each.title)
         ]
         for name in names
+        if team.observer.assess(name).state not in UNRESPONSIVE_STATES
     }
     if not any(similar.values()):
         return []
@@ -56,7 +58,7 @@ def find_similar(team: Team, request_id: str, names: Sequence[str]) -> list[Team
 
     return [
         each
-        for name in names
+        for name in similar
         for each in [each for each in similar[name] if not is_related(each.request.id)][
             :MAX_OVERLAPS
         ]

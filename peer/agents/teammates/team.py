@@ -11,6 +11,7 @@ from peer.agents.peers import open_host
 from peer.agents.teammates import records
 from peer.agents.teammates.presence import Observer
 from peer.agents.teammates.records import AnsweredQuestion, Outbox, Records, TeamRequest
+from peer.agents.turns.outcomes import is_recalled
 from peer.agents.turns.store import Request, TurnStore
 from peer.home.agent_facts import is_agent_home, list_agent_folders, load_turn_origin
 from peer.home.local_peer import LocalPeer
@@ -130,10 +131,27 @@ class Team:
         sent: dict[str, list[TeamRequest]] = defaultdict(list)
         for each in (each for outbox in self.outboxes for each in outbox.requests):
             sent[each.agent].append(each)
-        return {
+        requests = {
             name: [*self._select_unstored(name, sent[name]), *loaded.requests]
             for name, loaded in self._records.items()
         }
+        ids = self._find_cancelled([each.request for rows in requests.values() for each in rows])
+        return {
+            name: [each for each in rows if each.request.id not in ids]
+            for name, rows in requests.items()
+        }
+
+    def _find_cancelled(self, requests: Sequence[Request]) -> set[str]:
+        """Return the ids of the cancelled requests, even if their agents have yet to learn it."""
+
+        def select(peer: LocalPeer) -> set[str]:
+            return {each.id for each in requests if is_recalled(peer, each.id)}
+
+        ids = {each.id for each in requests if each.cancelled_at}
+        ids |= select(self.reader) | select(self._host)
+        for name in self._records.keys() & {self.reader.short_name(r.requester) for r in requests}:
+            ids |= records.read_agent(self._host, name, select) or set()
+        return ids
 
     def _select_unstored(self, name: str, sent: Sequence[TeamRequest]) -> list[TeamRequest]:
         """Return the requests that an agent has yet to open, although they were sent to it."""

@@ -327,6 +327,11 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
     ]
     failed_ids = {cause.request_id for cause in store.list_causes("failed", "held")}
     unassigned_count, failed_count = statistics.count_unassigned(peer.home.db, peer.address)
+    leftover_count = len(store.list_leftover_steps(peer.address)) if failed_count else 0
+    unassigned_count, failed_count = (
+        unassigned_count - leftover_count,
+        failed_count - leftover_count,
+    )
     daily_cost, daily_charge = compute_daily_cost(peer)
     return AgentStatus(
         role=config.role,

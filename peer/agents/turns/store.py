@@ -388,6 +388,19 @@ class TurnStore(Store):
         """Count the requests that are neither done nor cancelled."""
         return int(self._db.read_cached(f"SELECT count(*) FROM ({OPEN_REQUEST_IDS})")[0][0])
 
+    def list_leftover_steps(self, requester: str) -> list[str]:
+        """Return an agent's steps that have failed unassigned, and whose parent has ended.
+
+        They count as no failure, but still wait again if the step before them is retried.
+        """
+        rows = self._db.read_cached(
+            "SELECT id FROM assignment WHERE state NOT IN ('done', 'cancelled')"
+            " AND state = 'failed' AND requester = ? AND assignee = '' AND parent <> ''"
+            f" AND parent NOT IN ({OPEN_REQUEST_IDS})",
+            requester,
+        )
+        return [str(row[0]) for row in rows]
+
     def count_open_questions(self) -> int:
         """Count the questions to the agent that it has not settled."""
         return self._db.read_int(

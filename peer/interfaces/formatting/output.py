@@ -205,6 +205,11 @@ def bold(text: str) -> str:
     return click.style(text, bold=True)
 
 
+def unstyle(text: str) -> str:
+    """Remove the styles of a text, for a reader that is no terminal."""
+    return click.unstyle(text)
+
+
 def dim(text: str) -> str:
     """Style text as dim, for secondary details."""
     return click.style(text, dim=True)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.formatting.output import sanitize_line
+from peer.interfaces.formatting.output import sanitize_line, unstyle
 from peer.interfaces.mcp.runner import ToolHandler
 from peer.interfaces.operation import (
     IdLine,
@@ -79,7 +79,7 @@ def format_tool_result(result: Result[Any]) -> Iterator[str]:
     """Yield the text of a result for a model, with its warnings and any error."""
     lines = [*result.lines, *map(sanitize_line, result.list_problems())]
     ids = [line for line in lines if isinstance(line, IdLine)]
-    first, *rest = [line for line in lines if not isinstance(line, IdLine)] or ["done"]
+    first, *rest = [unstyle(line) for line in lines if not isinstance(line, IdLine)] or ["done"]
     yield f"{first}; id {' '.join(ids)}" if ids else first
     yield from rest
     result.confirm_shown()

@@ -174,6 +174,8 @@ def _give_order(peer: LocalPeer, prefix: str, *, is_cancellation: bool) -> Resul
 
     _prepare_view(peer)
     order = give_order(peer, prefix, "cancel" if is_cancellation else "retry")
+    later = ", ".join(each[: output.ID_CHARS] for each in order.later_ids)
+    notes = [Note(f"also cancelled, because they come after it: {later}")] if later else []
     is_patient = not is_agent_home(peer.home)  # An agent hears of the result in a continuation.
     deadline_ms = peer.clock.monotonic_ms() + CONFIRMATION_TIMEOUT_MS * is_patient
     for _ in range(CONFIRMATION_TIMEOUT_MS // _POLL_INTERVAL_MS):
@@ -184,7 +186,7 @@ def _give_order(peer: LocalPeer, prefix: str, *, is_cancellation: bool) -> Resul
         if order.result and not order.result.is_applied:
             raise SomaError(output.sanitize_line(order.result.text))
         if order.result and not request.is_cancelling:
-            return Result(request, [Note(output.sanitize_line(order.result.text))])
+            return Result(request, [Note(output.sanitize_line(order.result.text)), *notes])
         if peer.clock.monotonic_ms() >= deadline_ms:
             break
         sleep_ms(_POLL_INTERVAL_MS)
@@ -194,7 +196,7 @@ def _give_order(peer: LocalPeer, prefix: str, *, is_cancellation: bool) -> Resul
         f" pending: it waits for {', and '.join(awaited) or f'{request.agent} to confirm it'}"
     )
     if not is_patient:
-        return Result(request, [Note(problem)])
+        return Result(request, [Note(problem), *notes])
     error = TimedOutError(output.sanitize_line(problem), "watch it with `peer request list`")
     return Result(request, [], error=error)
 
@@ -216,7 +218,9 @@ def _exchange_mail(peer: LocalPeer, agent_name: str = "") -> None:
 
 
 def _quote_for_agent(peer: LocalPeer, lines: Iterator[str]) -> Iterator[str]:
-    return map(quote_untrusted, lines) if is_agent_home(peer.home) else lines
+    if not is_agent_home(peer.home):
+        return lines
+    return map(quote_untrusted, map(output.unstyle, lines))
 
 
 def _format_board(requests: Sequence[RequestSummary]) -> Iterator[str]:

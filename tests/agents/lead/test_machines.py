@@ -40,7 +40,7 @@ def test_lead_routes_a_goal_around_a_dead_machine(agency: Agency, cancels_first:
 
     def lead(turn: Turn) -> str:
         if "has stopped responding" in "".join(message.text for message in turn.messages):
-            [research] = re.findall(r"It needs the answer to (\w+)", turn.prompt)
+            [research] = re.findall(r"should come `after` (\w+)", turn.prompt)
             if cancels_first:
                 cancel(turn)
             ask(turn, "ops", "Deploy.", after=ask(turn, "scout", "Write.", after=research))
