@@ -39,7 +39,7 @@ def find_goal_agent(peer: LocalPeer, goal_id: str, *, needs_lead: bool = False) 
 def list_goal_agents(peer: LocalPeer, goal_id: str) -> list[str]:
     """Return the sorted names of the agents that a goal is meant for, if they are trusted.
 
-    Those are the agents of one user to which it applies: if possible, those of a steward.
+    Those are the agents of one user to which it applies: if possible, a steward who has a lead.
     """
     classifier = build_classifier(peer)
     agents = [
@@ -57,7 +57,11 @@ def list_goal_agents(peer: LocalPeer, goal_id: str) -> list[str]:
     names = [name for name in users if stewards.intersection(users[name])] or [*users]
     names = [name for name in names if classifier.allows(Action.WAKE, name)]
     all_users = {user for name in names for user in users[name]}
-    first = min(all_users & stewards or all_users, default="")
+    candidates = all_users & stewards or all_users
+    if len(candidates) > 1:
+        led = {user for name in names if _is_lead(peer, name) for user in users[name]}
+        candidates = candidates & led or candidates
+    first = min(candidates, default="")
     return [name for name in names if first in users[name]]
 
 

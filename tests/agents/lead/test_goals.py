@@ -99,6 +99,27 @@ def test_lead_of_another_user_does_not_get_the_owners_goal(squad, has_lead) -> N
     assert asked == ["zed"] * has_lead
 
 
+def test_goal_goes_to_the_steward_who_has_a_lead() -> None:
+    """ASSIGN-6."""
+    network = Network(("kay", "ben", "aide", "clerk", "zed"))
+    network.roles = {
+        "kay": (STEWARD_ROLE, OWNER_ROLE, "squad/kay", "squad/dev"),
+        "ben": (STEWARD_ROLE, "squad/dev"),
+        "aide": ("agent/ben",),
+        "clerk": ("agent/ben",),
+        "zed": ("agent/kay",),
+    }
+    network.sign_roster(network.members())
+    agents = ("aide", "clerk", "zed")
+    for name in agents:
+        configure_agent(network.peers[name], lead=name == "zed")
+    network.run_rounds(2, hours=0)
+    add_goal(network.signing, "*", "launch", "Launch the page.")
+    network.run_rounds(3, hours=0)
+    kinds = {name: [message.kind for message in network.messages(name)] for name in agents}
+    assert [kinds[name].count("question") for name in agents] == [0, 0, 1]
+
+
 def plan(turn: Turn) -> str:
     if turn.open_questions:
         return " ".join(f"{row.agent}:{row.state}" for row in list_steps(turn))

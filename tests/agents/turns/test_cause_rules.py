@@ -168,10 +168,8 @@ def test_clock_that_is_set_back_keeps_the_rest_of_a_retrys_delay(office: Office)
     assert office.get_cause(request_id).due_at == office.clock.wall_ms() + 8_000
 
 
-@pytest.mark.parametrize(
-    ("author", "state"), [("ben", "pending"), ("reader", "unaccepted"), ("eve", None)]
-)
-def test_routed_question_becomes_a_cause_if_its_author_is_trusted(
+@pytest.mark.parametrize(("author", "state"), [("ben", "pending"), ("reader", None), ("eve", None)])
+def test_routed_question_becomes_a_cause_if_its_author_is_trusted_and_accepted(
     office: Office, author: str, state: str | None
 ) -> None:
     question_id = office.receive(author, QUESTION, "all")
