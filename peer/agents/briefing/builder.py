@@ -12,6 +12,7 @@ import json
 import os
 from collections.abc import Sequence
 
+from peer.agents.briefing.added_steps import list_added_steps
 from peer.agents.briefing.background import remove_background
 from peer.agents.briefing.confinement import confine_briefing
 from peer.agents.briefing.mail import describe_mail, find_sent_mail, list_mail_history
@@ -48,7 +49,7 @@ from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_turn_limits
 from peer.agents.turns.outcomes import SEARCH, SILENCE
-from peer.agents.turns.repairs import is_hosts_note, list_added_steps
+from peer.agents.turns.repairs import is_hosts_note
 from peer.agents.turns.sight import Sight, load_sight
 from peer.agents.turns.store import REJECTED, WITHHELD, Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import may_be_begun

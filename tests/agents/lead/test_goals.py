@@ -127,7 +127,7 @@ def plan(turn: Turn) -> str:
         return turn.ask("writer", "Write.", after=turn.ask("spare", "Research."))
     assert "> - writer has stopped responding." in turn.prompt
     [(stuck, research)] = re.findall(
-        r"Your request (\w+) is stalled.* answer to (\w+)", turn.prompt
+        r"Your request (\w+) is stalled.* come `after` (\w+)", turn.prompt
     )
     turn.cancel_request(stuck)
     return turn.ask("spare", "Write.", after=research)
