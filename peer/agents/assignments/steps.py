@@ -26,6 +26,7 @@ from peer.agents.assignments.listings import (
     queue_automatic,
     send_listings,
 )
+from peer.agents.definition.config import load_agent_config
 from peer.agents.peers import find_owner
 from peer.agents.teammates.routing import rank_members
 from peer.agents.turns.outcomes import SILENCE, is_given_up
@@ -54,6 +55,7 @@ from soma_protocol import DAY_MS
 from soma_protocol.messages import ControlResult, Note, Question, Signal, SignalStep
 
 KEPT_DAYS = 90
+_LEADS_ADVICE = "If it stays silent, the lead is told, and can give the step to another agent."
 SILENT_PROBLEM = "silent_assignee"
 _LISTED_FIELDS = ("state", "assignee", "reason")
 
@@ -416,7 +418,9 @@ def _report_change(peer: LocalPeer, assignment: Assignment) -> None:
         text = f"request {short_id} is stalled: {assignment.reason}"
         remedy = f"check its machine, or run `peer request cancel {short_id}`"
         if problems.open(SILENT_PROBLEM, "warn", text, remedy, now_ms, assignment.id):
-            _tell_user(peer, f"The {text}. To end that, {remedy}.")
+            is_lead = is_agent_home(peer.home) and load_agent_config(peer.home).lead
+            advice = _LEADS_ADVICE if is_lead else f"To end that, {remedy}."
+            _tell_user(peer, f"The {text}. {advice}")
         return
     problems.resolve(SILENT_PROBLEM, now_ms, assignment.id)
     is_unreported = not assignment.assignee or has_left(peer, assignment.assignee)

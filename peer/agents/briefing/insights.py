@@ -63,6 +63,8 @@ def build_row(
     text: str,
     objections: Sequence[Objection],
     score: float | None = None,
+    *,
+    is_unrelated: bool = False,
 ) -> TurnInsight:
     """Return an insight's row in a briefing, with as much of its text as is given."""
     body = node.item.body
@@ -76,6 +78,7 @@ def build_row(
         score=score,
         objections=objections or (),
         corrects=list(body.supersedes) or (),
+        is_unrelated=is_unrelated,
     )
 
 
@@ -89,6 +92,7 @@ class _InsightFinder:
         self._disputes = Disputes(peer)
         self._copy_ids: dict[str, list[str]] = {}
         self._corrections: dict[str, list[KnowledgeNode]] = {}
+        self._matched_ids = set[str]()
         self._best_team_ids = set[str]()  # They get their bytes before any linked insight.
 
     def list_candidates(self, subjects: Sequence[str]) -> list[KnowledgeNode]:
@@ -106,6 +110,7 @@ class _InsightFinder:
             if hit.is_reserved and not is_external(peer, node.author)
         }
         nodes = self._apply_corrections([hit.node for hit in hits])
+        self._matched_ids = {node.id for node in nodes}
         # Being new brings back neither an outranked or corrected match nor a copy.
         others = [*hits, *(hit for hit in chain(*rankings) if hit.outranked_by)]
         texts = {normalise_text(node.text) for node in (*nodes, *(hit.node for hit in others))}
@@ -129,7 +134,10 @@ class _InsightFinder:
                 score = None
                 if is_external(peer, node.author):
                     score = round(self._beliefs.get_reputation(node.author).expectation, 2)
-                rows[node.id] = build_row(peer, node, text, objections, score)
+                is_unrelated = node.id not in self._matched_ids
+                rows[node.id] = build_row(
+                    peer, node, text, objections, score, is_unrelated=is_unrelated
+                )
         return [rows[node.id] for node in nodes if node.id in rows]
 
     def _list_corrections(self, node: KnowledgeNode) -> list[KnowledgeNode]:

@@ -309,6 +309,7 @@ class TurnInsight(TypedRow):
         score: Only from a linked cluster: its author's reputation, from 0 to 1.
         objections: Trusted peers' ratings against it, if any.
         corrects: The ids of the insights that it supersedes, if any.
+        is_unrelated: Whether it is shown only because it is new, and matches no message.
     """
 
     id: str
@@ -319,6 +320,7 @@ class TurnInsight(TypedRow):
     score: float | None = None
     objections: Sequence[Objection] = ()
     corrects: Sequence[str] = ()
+    is_unrelated: bool = False
 
 
 class TurnMemory(TypedRow):

@@ -48,6 +48,7 @@ from peer.agents.teammates.formatting import format_teammate
 from peer.agents.teammates.models import is_owners_machine
 from peer.agents.turns.hooks import TurnHooks, list_sections
 from peer.agents.turns.markers import HEARTBEAT_OK, NO_REPLY, UNKNOWN
+from peer.agents.turns.store import TurnStore
 from peer.agents.workspace.store import ProposedChange
 from peer.bus.mail.exports import list_linked_clusters, may_quote_mail
 from peer.home.agent_facts import load_turn_origin
@@ -230,8 +231,9 @@ def _make_room_for_team(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing
     turns, others = list(briefing.recent_turns), list_other_turns(briefing)
     texts = [*map(format_teammate, briefing.team), *map(partial(format_recent_turn, peer), others)]
     excess_bytes = len("\n".join(texts).encode()) - MAX_TEAM_AND_TURNS_BYTES
+    awaited_ids = {cause.subject for cause in peer.home[TurnStore].list_causes("awaited")}
     for row in others:
-        is_waiting = any(sent.kind == "question" and not sent.replies for sent in row.sent)
+        is_waiting = any(sent.id in awaited_ids for sent in row.sent)
         is_unfinished = is_waiting or row.outcome != "done" or row.cancelled is not None
         if excess_bytes <= 0 or row.calls or is_unfinished:
             continue
@@ -274,7 +276,7 @@ def format_briefing(
         hints += [hint for connection in config.connections for hint in _list_calls(connection)]
     opening = list(_format_opening(peer, briefing, config, turn_folder))
     may_rate = not load_turn_origin(peer.home).is_outsiders
-    has_others = any(row.sender != peer.name for row in briefing.insights)
+    has_others = any(not (row.sender == peer.name or row.is_unrelated) for row in briefing.insights)
     rating_hints = {_format_rating_hint(config)} - {*opening} if may_rate and has_others else ()
     insights = [*_format_insights(briefing, may_rate=may_rate)]  # A digest may have them all.
     alerts_title = _ALERTS_TITLE.format(

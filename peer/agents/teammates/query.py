@@ -125,7 +125,7 @@ class _Query:
             alerts=alerts[:MAX_TEAM_ALERTS],
             omitted_alerts=len(alerts[MAX_TEAM_ALERTS:]),
             **self._describe_activity(name, presence),
-            **self._describe_requests(name),
+            **self._describe_requests(name, is_dead=presence.state == "dead"),
         )
 
     def _get_role(self, name: str, presence: Presence, *, is_agent: bool) -> str:
@@ -176,8 +176,9 @@ class _Query:
         works = (hooks.list_team_work(self._peer) for hooks in list_hooks(TurnHooks))
         return {work.id: work.text for each in works for work in each}
 
-    def _describe_requests(self, name: str) -> Row:
-        requests = self._team.list_requests(name)
+    def _describe_requests(self, name: str, *, is_dead: bool) -> Row:
+        # A dead agent's copy cannot show which of its requests have been cancelled since.
+        requests = [] if is_dead else self._team.list_requests(name)
         similar = [each for each in self._similar if each.agent == name]
         shown = [*similar, *(each for each in requests if each not in similar)][:MAX_TITLES]
         return {

@@ -115,7 +115,7 @@ def select_approval(approvals: Iterable[Approval], id: str) -> Approval:
     if not matches:
         raise NotFoundError(
             f"no approval has the ID {one_line(id, 40)}; "
-            "it may be decided already, have changed or not have arrived",
+            "it may be a request's, be decided already, have changed or not have arrived",
             "run `peer tick --all`, and list the current approvals with `peer approve`",
         )
     return matches[0]

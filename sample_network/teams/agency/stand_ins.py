@@ -21,7 +21,7 @@ def lead(turn):
     if turn.open_questions:
         return "\n".join(f"{each.sender}: {each.text}" for each in turn.messages)
     if not turn.messages:
-        return "NO_REPLY"  # Its daily look at the goals.
+        return "NO_REPLY"  # Its regular look at the goals.
     dead = {row.name for row in turn.briefing.team if row.state == "dead"}
     plan = Path("plan.txt")
     steps = plan.read_text(encoding="utf-8").split() if plan.exists() else []

@@ -80,6 +80,30 @@ def test_first_request_in_a_team_of_five_has_under_7000_bytes(
     assert ("All agree." if has_worked else "Yes, I am ready.") in text
 
 
+def test_turn_whose_question_was_cancelled_makes_room_for_the_team(make_team) -> None:
+    asked = []
+
+    def plan(turn: Turn) -> str | None:
+        text = turn.messages[0].text if turn.messages else "Given up."
+        if text == "Plan.":
+            asked.append(turn.ask("ann", "Which dates?"))
+            turn.ask("ann", "Which prices?", after=asked)
+            return None
+        if text == "Stop.":
+            turn.cancel_request(asked[0])
+        return f"{text} {FINDINGS}"
+
+    def postpone(turn: Turn) -> None:
+        turn.ask("core", "Which dates?")
+
+    team = make_team(boss=plan, ann=postpone)
+    team.configure("boss", engines=("local:small",))
+    for text in ("Plan.", "Stop.", "Third."):
+        team.api().send("boss", text, kind="question")
+        team.run(3)
+    assert "Which dates?" not in team.prompts["boss"][-1].partition("# Your last turns")[2]
+
+
 def test_only_finished_turns_make_room_for_the_team(make_team) -> None:
     def plan(turn: Turn) -> str | None:
         if turn.messages[0].text == "Plan.":

@@ -184,3 +184,7 @@ def test_briefing_names_the_tool_to_share_for_a_teammate_and_to_rate_for_an_insi
     team.api().send("reader", "What does Birch charge?")
     team.run()
     assert "`rate_insight`" in team.prompts["reader"][-1]
+    team.api().share("The van comes on Friday.")
+    team.api().send("reader", "Hello.")
+    team.run()
+    assert [text in team.prompts["reader"][-1] for text in ("van", "rate_insight")] == [True, False]

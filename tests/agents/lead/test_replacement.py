@@ -91,7 +91,7 @@ def test_open_request_of_a_dead_agent_causes_no_warning_of_overlap(agency: Agenc
     agency.run_until(lambda: agency.prompts["boss"][1:], TICK_INTERVAL_MS)
     agency.api().send("ops", TEXT, kind="question")
     agency.run_until(lambda: agency.prompts["ops"])
-    assert f"Open request: {TEXT}" in agency.prompts["ops"][0]
+    assert "Open request" not in agency.prompts["ops"][0]
     assert "resembles yours" not in agency.prompts["ops"][0]
 
 
