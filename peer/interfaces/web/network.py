@@ -20,7 +20,8 @@ _STATES_WORST_FIRST = ("dead", "suspect", "halted", "late", "unknown", "alive", 
 def build_network_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of the bridges, and of each peer with its liveness and its controls."""
     peers = _list_peer_rows(peer)
-    others = [row for row in peers if row["name"] in get_authorization(peer.local).other_members]
+    mailboxes = get_authorization(peer.local).mailboxes
+    others = [row for row in peers if not (row["is_self"] or row["name"] in mailboxes)]
     online = len([row for row in others if row["state"] in ("alive", "late")])
     member_count = sum(row["state"] != "revoked" for row in others)
     title = (

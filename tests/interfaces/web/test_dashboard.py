@@ -19,7 +19,8 @@ from peer import Message
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.views.models import Neighbour, Status
+from peer.interfaces.views.members import Member
+from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
 from peer.interfaces.web import auth, network, server, sync, team
 from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
@@ -208,7 +209,7 @@ def test_dashboard_of_an_empty_network_explains_how_to_add_peers(tmp_path: Path)
 def test_large_cluster_lists_its_dead_peers_first_and_the_others_on_request(
     kay: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    template = Neighbour(
+    template = Member(
         name="x",
         state="alive",
         phi=0.0,
@@ -225,7 +226,7 @@ def test_large_cluster_lists_its_dead_peers_first_and_the_others_on_request(
     def build_large_status(peer: LocalPeer) -> Status:
         return replace(build_status(peer), neighbours=tuple(neighbours))
 
-    monkeypatch.setattr(network, "list_neighbours", lambda peer: neighbours)
+    monkeypatch.setattr(network, "list_members", lambda peer: neighbours)
     monkeypatch.setattr(team, "build_status", build_large_status)
     assert "2 peers are not responding." in kay.get("/")
     assert ">w7<" in kay.get("/network")

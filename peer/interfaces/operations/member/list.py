@@ -33,9 +33,9 @@ _TOOL = "Show your team now: each member's role, machine, state, alerts, request
     examples=["peer member list", "peer member list --as core --json"],
 )
 def show_members(peer: LocalPeer) -> Result[list[Neighbour]]:
-    """List the machines and agents, with their states, roles, alerts and records.
+    """List the machines and agents, and whether they are alive.
 
-    The states are those of your last tick, and open invitations follow them.
+    Each has its role, alerts and record, as of your last tick. Open invitations follow.
 
     Note: A peer that misses its announced heartbeat becomes late, then suspect, then dead. `peer
     member reputation` explains the reputation column.

@@ -42,7 +42,6 @@ from soma_protocol.errors import NotFoundError, UsageError
         "peer agent secret clerk SHOP_TOKEN --file ~/token.txt",
         "peer agent secret clerk SHOP_TOKEN --delete",
         "peer agent secret clerk tracker",
-        "peer agent secret clerk CLAUDE_CODE_OAUTH_TOKEN",
     ],
 )
 @click.argument("name")
