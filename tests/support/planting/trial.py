@@ -71,6 +71,8 @@ class Trial:
             planter.send_items(kinds)
             planter.send_items(["note", "answer", "research"], self.world.parents["note"])
             planter.send_items(["note", "answer", "research"], self.world.parents["question"])
+            # With these fields, a note is an earlier step's answer, and a question waits for one.
+            planter.send_items(["note", "question"], source=None, after=None)
             opinions = ["endorsement", "dispute", "retraction"]
             planter.send_items(opinions, self.world.parents["insight"])
             unscoped = dict.fromkeys(("repository", "squad", "triggers", "contributors", "task"))
