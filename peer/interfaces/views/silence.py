@@ -17,6 +17,7 @@ from peer.agents.replication.copies import view_copy
 from peer.agents.replication.status import find_current_copy
 from peer.agents.routines.store import RoutineStore
 from peer.agents.status import AgentSummary
+from peer.agents.turns.outcomes import is_recalled
 from peer.agents.turns.store import TurnStore
 from peer.bus.health.liveness import list_confirmed_deaths
 from peer.bus.mail.mailbox import POLL_TIMEOUT_S, REPLY_KINDS
@@ -94,9 +95,10 @@ def _has_undelivered_mail(peer: LocalPeer, name: str, *, offline: bool) -> bool:
     for sender in chain([peer], iter_hosted_agents(peer)):
         others.discard(sender.name)
         if any(
-            message.kind in (*REPLY_KINDS, "alert") and message.state in ("waiting", "paged")
+            not is_recalled(sender, message.thread)
             for message in sender.home.messages.list_unacknowledged()
             if message.audience == peer.full_address(name) and not message.auto
+            if message.kind in (*REPLY_KINDS, "alert") and message.state in ("waiting", "paged")
         ):
             return True
     if not (offline or peer.home.problems.get_outage()):
