@@ -1,7 +1,7 @@
 """Find a user's lead, and the one agent that is responsible for a goal (ASSIGN-6).
 
 Only an agent's definition, which its owner confirms, makes it a lead. A heartbeat announces that,
-but counts only among the agents of one user, so nobody else's agent can take that user's goals.
+but counts only among the agents of one user, so no other user's agent can take that user's goals.
 """
 
 from __future__ import annotations

@@ -51,20 +51,20 @@ def send_note(host: LocalPeer) -> int:
     # After the clock was set back, the hour starts again.
     sent_ms = min(stored.get("sent_at", 0), now_ms)
     troubles = list_troubles(host, lead)
-    told = {each.key for each in troubles} & {*stored.get("told", ())}
-    news = [each for each in troubles if each.key not in told or stored["lead"] != lead]
+    reported_keys = {each.key for each in troubles} & {*stored.get("told", ())}
+    news = [each for each in troubles if each.key not in reported_keys or stored["lead"] != lead]
     awaited_ms = min(stored.get("awaited_at") or now_ms, now_ms)
     awaits_copy = any(each.lacks_ids for each in news)
     due_ms = max(sent_ms + MIN_NOTE_INTERVAL_MS, awaited_ms + _COPY_WAIT_MS if awaits_copy else 0)
-    told -= {each.key for each in news}
+    reported_keys -= {each.key for each in news}
     address = host.full_address(lead)
     is_allowed = evaluate_policy(host, Note.kind, address).verdict == "allowed"
     with host.home.transaction():
         if news and due_ms <= now_ms and status.state == "idle" and is_allowed:
             _queue_note(host, address, news[:MAX_TROUBLES_PER_NOTE])
-            told |= {each.key for each in news[:MAX_TROUBLES_PER_NOTE]}
+            reported_keys |= {each.key for each in news[:MAX_TROUBLES_PER_NOTE]}
             sent_ms, awaits_copy = now_ms, False
-        record = {"lead": lead, "told": sorted(told), "sent_at": sent_ms}
+        record = {"lead": lead, "told": sorted(reported_keys), "sent_at": sent_ms}
         record |= {"awaited_at": awaited_ms if awaits_copy else 0}
         host.home.state.put(state_keys.LEAD_NOTE, json.dumps(record))
     is_catching_up = host.home.problems.get_subjects("dead_peer") - list_confirmed_deaths(host)

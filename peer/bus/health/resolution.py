@@ -1,4 +1,4 @@
-"""Tell whether a received alert is about something that has ended, so that it wakes nobody."""
+"""Tell whether a received alert is about something that has ended, so that it starts no turn."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which agent gets a goal, and whose heartbeat reviews it."""
+"""The assignment of a goal to the lead, and its review in the heartbeat."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_text_that_was_replaced_before_the_lead_began_is_not_planned(make_team) 
     assert ["the shop" in texts[0] for texts in team.list_texts("ann")] == [True]
 
 
-def test_goal_without_a_lead_wakes_nobody_whatever_the_roles(make_team) -> None:
+def test_goal_without_a_lead_starts_no_turn_regardless_of_roles(make_team) -> None:
     team = make_team(ann=answer, bob=answer)
     team.configure("bob", role="Launches the page")
     set_goal(team)
@@ -99,7 +99,7 @@ def test_lead_of_another_user_does_not_get_the_owners_goal(squad, has_lead) -> N
     assert asked == ["zed"] * has_lead
 
 
-def test_goal_goes_to_the_steward_who_has_a_lead() -> None:
+def test_goal_goes_to_the_steward_with_a_lead() -> None:
     """ASSIGN-6."""
     network = Network(("kay", "ben", "aide", "clerk", "zed"))
     network.roles = {

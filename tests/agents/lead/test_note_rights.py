@@ -70,7 +70,7 @@ def test_program_on_the_host_cannot_take_the_name_of_the_notes_writer(team: Team
     assert not is_hosts_note(team["boss"], note_id)
 
 
-def test_pause_for_a_move_wakes_nobody(make_team: Callable[..., Team]) -> None:
+def test_pause_for_a_move_starts_no_turn(make_team: Callable[..., Team]) -> None:
     """ASSIGN-7."""
     team = make_team(boss=lambda turn: "Done.", ann=lambda turn: "Done.")
     team.configure("boss", lead=True)

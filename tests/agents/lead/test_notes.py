@@ -50,7 +50,7 @@ def test_trouble_within_the_hour_is_told_later_unless_it_has_ended(team: Team) -
     assert told == [ids[:1], ids[1:2]]
 
 
-def test_trouble_that_ends_while_the_lead_is_paused_wakes_nobody(team: Team) -> None:
+def test_trouble_that_ends_while_the_lead_is_paused_starts_no_turn(team: Team) -> None:
     pause_agent(team["boss"])
     give_order(team["core"], cause_failure(team), "cancel")
     lasting = cause_failure(team)
@@ -121,7 +121,7 @@ def test_step_that_a_live_agent_has_kept_for_a_day_is_told_once(team: Team) -> N
 
 
 @pytest.mark.parametrize("ending", ["good turn", "day"])
-def test_three_failed_turns_raise_a_warning_that_wakes_nobody_and_ends(make_team, ending) -> None:
+def test_three_failed_turns_raise_a_warning_that_starts_no_turn_and_ends(make_team, ending) -> None:
     """ASSIGN-9."""
     team = make_team(ann=fail, bob=answer)
 
@@ -143,7 +143,7 @@ def test_three_failed_turns_raise_a_warning_that_wakes_nobody_and_ends(make_team
 
 @pytest.mark.parametrize("to", ["all", "bob"])
 @pytest.mark.parametrize("is_resolved", [False, True])
-def test_alert_that_was_resolved_in_time_wakes_nobody(make_team, to, is_resolved) -> None:
+def test_alert_that_was_resolved_in_time_starts_no_turn(make_team, to, is_resolved) -> None:
     """ASSIGN-7."""
     team = make_team(bob=answer)
     [alert_id] = team.api().alert("The site is down.", severity="critical", to=to).ids
