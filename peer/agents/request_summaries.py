@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Literal, NamedTuple
 
+from peer.agents.assignments.steps import is_with_agent
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.states import compute_approval_id
 from peer.agents.connections.store import CALL, CallStore
@@ -40,6 +41,8 @@ TITLE_CHARS = 120
 _MAX_TIME_MS = 1 << 45  # Another machine can claim any time in its copy.
 _NO_TEXT = "(its text is not available)"
 WaitKind = Literal["approval", "request", "task", "answer", "reminder"]
+KindName = Literal["request", "task"]
+Need = Literal["answer", "review", "merge", "repair"]
 _ASSIGNMENT_STATES: dict[str, RequestState] = {
     "blocked": "waiting",
     "assigned": "waiting",
@@ -68,14 +71,14 @@ class Wait(JsonModel):
 
 @record
 class RequestSummary(JsonModel):
-    """A request as `peer request list` shows it. Its texts are untrusted, and its times are in UTC.
+    """A request or a task on the board. Its texts are untrusted, and its times are in UTC.
 
     Attributes:
-        agent: The name of the agent that serves it.
+        agent: The name of the agent that serves a request or has started a task, or "".
         sender: The requester's name, or "" if a routine or another event has started it.
         title: The start of its first message, or of its routine's text.
         parent: The id of the request for which it was started, or None.
-        reason: Why it is not running although it is queued, or why it has failed, or "".
+        reason: Why it is queued or has failed, or the phase of a task, or "".
         goal: The id of the charter's goal that it serves, or None.
         priority: From 0 (most urgent) to 4.
         routine: The name of the routine of which it is a run, or "".
@@ -84,6 +87,10 @@ class RequestSummary(JsonModel):
         updated_at: The time of its last turn, or else of its creation.
         is_cancelling: Whether its cancellation is pending.
         is_from_person: Whether `sender` is an invited person, and not a member with that name.
+        holder: The name of the peer that takes its orders; see `peer.agents.requests.kinds`.
+        needs: The step that a task needs from the user, or None.
+        as_of: For a row from a machine that has fallen silent, the time of its last sign of life.
+        version: Orders the listings of a task, or None if this machine sends none.
     """
 
     id: str
@@ -103,6 +110,11 @@ class RequestSummary(JsonModel):
     has_unknown_cost: bool = False
     is_cancelling: bool = False
     is_from_person: bool = False
+    kind: KindName = "request"
+    holder: str = ""
+    needs: Need | None = None
+    as_of: str | None = None
+    version: int | None = None
 
 
 class _Progress(NamedTuple):
@@ -240,6 +252,7 @@ def summarize_requests(
             RequestSummary(
                 id=str(request.id),
                 agent=agent.name,
+                holder=agent.name,
                 sender=agent.short_name(request.requester) if request.requester else "",
                 title=titles[request.id],
                 state=state,
@@ -263,6 +276,7 @@ def summarize_requests(
 def summarize_assignment(viewer: LocalPeer, assignment: Assignment) -> RequestSummary:
     """Return a request as its requester knows it. Until it is assigned, `agent` is its target."""
     name = viewer.short_name(assignment.assignee or assignment.target)
+    sender = viewer.short_name(assignment.requester)
     state = _ASSIGNMENT_STATES.get(assignment.state, "queued")
     reason, since = assignment.reason, format_time(assignment.updated_at)
     waits: tuple[Wait, ...] = ()
@@ -278,7 +292,8 @@ def summarize_assignment(viewer: LocalPeer, assignment: Assignment) -> RequestSu
     return RequestSummary(
         id=assignment.id,
         agent=name,
-        sender=viewer.short_name(assignment.requester),
+        holder=name if is_with_agent(viewer, assignment) else sender,
+        sender=sender,
         title=one_line(assignment.text, TITLE_CHARS) or _NO_TEXT,
         state=state,
         created_at=format_time(assignment.added_at),

@@ -38,6 +38,7 @@ class Extension(Manifest):
         "StorageHooks": "hooks.storage:CodingStorageHooks",
         "TurnHooks": "hooks.turns:CodingTurnHooks",
         "ViewHooks": "hooks.views:CodingViewHooks",
+        "WorkKind": "hooks.board:TaskKind",
     }
     jobs = {
         "processed": "jobs:PROCESSED",

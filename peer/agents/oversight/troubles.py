@@ -90,7 +90,7 @@ def list_troubles(host: LocalPeer, lead: str) -> list[Trouble]:
             troubles.append(Trouble(f"stopped/{name}", text))
         elif statuses[name].stalled_routines and not statuses[name].reason:
             troubles.append(Trouble(f"routine/{name}", f"{name} cannot run one of its routines."))
-    requests = {request.id: request for request in load_board(host).requests}
+    requests = {request.id: request for request in load_board(host, kind="request").requests}
     overdue = _list_overdue(requests, host.clock.wall_ms())
     troubles += _list_stalls(requests, lead, stopped, overdue, _load_dependencies(host, lead))
     troubles += _list_failures(requests, lead)

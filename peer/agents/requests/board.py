@@ -1,4 +1,4 @@
-"""List the requests of all of a user's machines (REQUEST-4).
+"""List the requests and tasks of all of a user's machines (REQUEST-4).
 
 An agent of this machine is read from its database, and any other from its copy. A message that its
 agent has not stored yet is a queued request too, or a machine that is off would hide work. An agent
@@ -11,12 +11,12 @@ import json
 from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
-from typing import NamedTuple
 
 from peer.agents.assignments.listings import is_visible
 from peer.agents.assignments.steps import is_with_agent
 from peer.agents.peers import open_host
 from peer.agents.request_summaries import (
+    KindName,
     RequestSummary,
     SummaryStore,
     Wait,
@@ -25,6 +25,7 @@ from peer.agents.request_summaries import (
     summarize_assignment,
     summarize_requests,
 )
+from peer.agents.requests.kinds import Board, Selection, WorkKind
 from peer.agents.requests.records import TeamRecords
 from peer.agents.runner.launcher import KILLED, find_dead_turn
 from peer.agents.turns.causes import list_replies
@@ -38,6 +39,7 @@ from peer.agents.turns.store import Request, TurnStore
 from peer.bus.mail.assignments import Assignment, AssignmentStore, normalize
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.agent_facts import is_agent_home
+from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import one_line
@@ -47,85 +49,52 @@ from soma_protocol import canonical
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
 from soma_protocol.records import replace
 
-__all__ = ["Board", "RequestSummary", "Wait", "find_request", "load_board"]
+__all__ = ["Board", "RequestSummary", "Wait", "find_request", "list_kinds", "load_board"]
 
 MIN_PREFIX_CHARS = 4
 _MAX_GENERATIONS = 24
 
 
-class Board(NamedTuple):
-    """Some requests, oldest first, with a sentence for each gap in this machine's knowledge."""
-
-    requests: list[RequestSummary]
-    gaps: list[str]
-
-    def list_of_person(self, name: str) -> list[RequestSummary]:
-        """Return the requests of an invited person, without those of a member with that name."""
-        return [each for each in self.requests if each.is_from_person and each.sender == name]
-
-
 def load_board(
-    viewer: LocalPeer, *, agent: str = "", goal: str = "", include_finished: bool = False
+    viewer: LocalPeer,
+    *,
+    agent: str = "",
+    goal: str = "",
+    kind: KindName | None = None,
+    include_finished: bool = False,
 ) -> Board:
-    """Return the requests that are open or have failed.
+    """Return the requests and tasks that are open or have failed, oldest first.
 
     Args:
         viewer: The user's peer on this machine, or an agent.
         agent: The name of the only agent to list, or "".
         goal: The id of the only goal to list, or "".
+        kind: The only kind to list, or None.
         include_finished: Whether to add those that are done or cancelled.
     """
-
-    def select(peer: LocalPeer) -> list[str]:
-        ids = peer.home[SummaryStore].list_ids(include_finished=include_finished)
-        return [*ids, *view.list_joined_ids(peer.name)]
-
-    with _open_view(viewer) as view:
-        requests = view.read_stored(select)
-        assignments = view.read_assignments(
-            AssignmentStore.list_all if include_finished else AssignmentStore.list_unsettled
-        )
-        if not include_finished:
-            assignments = [each for each in assignments if not view.is_leftover(each)]
-        unstored = list(view.list_unstored(requests))
-        if include_finished:
-            unstored += view.list_asked({each.id for each in (*requests, *unstored)})
-        requests = view.complete(view.merge(requests, unstored, assignments))
-        gaps = [text for name, text in view.gaps.items() if agent in ("", name)]
+    board = _list_work(viewer, Selection((), 0 if include_finished else None, agent), kind)
     selected = [
         request
-        for request in requests
+        for request in board.requests
         if include_finished or request.state not in FINISHED_STATES
         if agent in ("", request.agent) and goal in ("", request.goal)
     ]
-    return Board(sorted(selected, key=lambda request: request.created_at), gaps)
+    return Board(sorted(selected, key=lambda request: request.created_at), board.gaps)
 
 
 def find_request(viewer: LocalPeer, prefix: str) -> RequestSummary:
-    """Return the request whose id, or that of one of its messages, begins with a prefix.
+    """Return the request or task whose id, or that of one of its messages, begins with a prefix.
 
     If several agents have it, as they do a critical alert, an open one is preferred.
 
     Raises:
-        NotFoundError: The viewer can see no such request.
+        NotFoundError: The viewer can see no such work.
         UsageError: The prefix is too short or ambiguous.
     """
     prefix = prefix.strip().lower()
     if len(prefix) < MIN_PREFIX_CHARS:
         raise UsageError(f"give at least {MIN_PREFIX_CHARS} characters of the request's ID")
-
-    def select(peer: LocalPeer) -> list[str]:
-        return peer.home[SummaryStore].match_ids(prefix) or view.list_joined_ids(peer.name, prefix)
-
-    with _open_view(viewer) as view:
-        matches = view.read_stored(select)
-        assignments = view.read_assignments(lambda store: store.list_matching(prefix))
-        unstored = [] if matches else view.find_unstored(prefix)
-        if not (matches or assignments or unstored):
-            matches = view.read_stored(
-                lambda peer: peer.home[SummaryStore].match_sending_ids(prefix)
-            )
-        matches = view.complete(view.merge(matches, unstored, assignments))
+    matches = _list_work(viewer, Selection((prefix,))).requests
     if len({request.id for request in matches}) > 1:
         raise UsageError(f"several requests begin with {prefix}", "give more of the ID")
     if not matches:
@@ -133,6 +102,67 @@ def find_request(viewer: LocalPeer, prefix: str) -> RequestSummary:
             f"there is no request {one_line(prefix, 30)}", "see `peer request list --all`"
         )
     return min(matches, key=lambda request: request.state in FINISHED_STATES)
+
+
+def list_kinds() -> dict[KindName, WorkKind]:
+    """Return the kinds of work that this machine can hold, by name."""
+    return {each.kind: each for each in (RequestKind(), *list_hooks(WorkKind))}
+
+
+def _list_work(viewer: LocalPeer, selection: Selection, only: KindName | None = None) -> Board:
+    """Return the selected work of all machines, with each agent's task under its request."""
+    kinds = [each for name, each in list_kinds().items() if only in (None, name)]
+    boards = [each.list(viewer, selection) for each in kinds]
+    rows = [row for board in boards for row in board.requests]
+    if any(row.kind != RequestKind.kind and row.agent for row in rows):
+        with _open_view(viewer) as view:
+            rows = view.attach_to_requests(rows)
+    return Board(rows, [gap for board in boards for gap in board.gaps])
+
+
+class RequestKind(WorkKind):
+    """The requests of the user's agents. Those of other machines are read from their copies."""
+
+    kind = "request"
+
+    def list(self, viewer: LocalPeer, selection: Selection) -> Board:
+        """Return the selected requests that the viewer may see."""
+        with _open_view(viewer) as view:
+            if selection.prefixes:
+                rows = [row for each in selection.prefixes for row in _match_requests(view, each)]
+            else:
+                rows = _list_requests(view, include_finished=selection.since_ms is not None)
+            gaps = [text for name, text in view.gaps.items() if selection.agent in ("", name)]
+            return Board(view.complete(rows), gaps)
+
+
+def _list_requests(view: _View, *, include_finished: bool) -> list[RequestSummary]:
+    def select(peer: LocalPeer) -> list[str]:
+        ids = peer.home[SummaryStore].list_ids(include_finished=include_finished)
+        return [*ids, *view.list_joined_ids(peer.name)]
+
+    requests = view.read_stored(select)
+    assignments = view.read_assignments(
+        AssignmentStore.list_all if include_finished else AssignmentStore.list_unsettled
+    )
+    if not include_finished:
+        assignments = [each for each in assignments if not view.is_leftover(each)]
+    unstored = list(view.list_unstored(requests))
+    if include_finished:
+        unstored += view.list_asked({each.id for each in (*requests, *unstored)})
+    return view.merge(requests, unstored, assignments)
+
+
+def _match_requests(view: _View, prefix: str) -> list[RequestSummary]:
+    def select(peer: LocalPeer) -> list[str]:
+        return peer.home[SummaryStore].match_ids(prefix) or view.list_joined_ids(peer.name, prefix)
+
+    matches = view.read_stored(select)
+    assignments = view.read_assignments(lambda store: store.list_matching(prefix))
+    unstored = [] if matches else view.find_unstored(prefix)
+    if not (matches or assignments or unstored):
+        matches = view.read_stored(lambda peer: peer.home[SummaryStore].match_sending_ids(prefix))
+    return view.merge(matches, unstored, assignments)
 
 
 def find_holder(viewer: LocalPeer, request: RequestSummary) -> str:
@@ -346,6 +376,7 @@ class _View:
         return RequestSummary(
             id=message.id,
             agent=name,
+            holder=name,
             sender=message.from_person or sender.name,
             title=get_title(message),
             state=state,
@@ -379,6 +410,22 @@ class _View:
                 changes |= _apply_orders(self._viewer, request.id)
             completed.append(replace(request, **changes) if changes else request)
         return completed
+
+    def attach_to_requests(self, rows: Sequence[RequestSummary]) -> list[RequestSummary]:
+        """Give the tasks of agents their requests and goals, and hide those out of sight."""
+        sight = load_callers_sight(self._viewer) if self._is_agent else None
+        attached = []
+        for row in rows:
+            if row.kind == RequestKind.kind or not row.agent or row.parent:
+                attached.append(row)
+            elif sight is None or row.id in sight.ids:
+                find = partial(_find_awaiting_request, row)
+                parent = (
+                    find(self._viewer) if self._is_agent else self._records.read(row.agent, find)
+                )
+                goal = row.goal or (parent and str(parent.goal)) or None
+                attached.append(replace(row, parent=str(parent.id), goal=goal) if parent else row)
+        return attached
 
     def _sum_descendants(self, agents: dict[str, str]) -> dict[str, int]:
         """Return the micro-USD of the descendants of requests, given their agents by id."""
@@ -453,6 +500,11 @@ def _is_current(request: RequestSummary, assignment: Assignment | None) -> bool:
 
 def _find_stored(agent: LocalPeer, request_id: str) -> Request | None:
     return agent.home[TurnStore].find_request(request_id)
+
+
+def _find_awaiting_request(row: RequestSummary, agent: LocalPeer) -> Request | None:
+    cause = agent.home[TurnStore].find_cause(row.kind, row.id)
+    return _find_stored(agent, cause.request_id) if cause else None
 
 
 def _list_children(ids: Sequence[str], agent: LocalPeer) -> list[tuple[str, str, str, int]]:

@@ -21,9 +21,9 @@ from peer.coding.tasks.transfer.live_output import describe_delay
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.wire.tasks import TaskKind
 from peer.home.storage.paths import expand_user_path
+from peer.home.text import one_line
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.models import Neighbour
-from peer.interfaces.web import filters
 from peer.interfaces.web.models import Form, FormResult, Page, require_form_text
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad
@@ -31,6 +31,7 @@ from peer.trust.policy import list_own_machines
 from soma_protocol.errors import NotFoundError, UsageError
 
 MAX_LOG_BYTES = 40_000
+_MAX_TITLE_CHARS = 80
 
 
 def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str, str]]:
@@ -63,7 +64,7 @@ def describe_task(peer: Peer, task: TaskSummary, result_id: str) -> Page:
         "start": assess_start(peer.local, [task.id]) if is_under_way else None,
         "name_task": partial(name_task, peer),
     }
-    title = filters.format_title(task.text.strip().partition("\n")[0] or task.method)
+    title = one_line(task.text.strip().partition("\n")[0] or task.method, _MAX_TITLE_CHARS)
     return Page("task.html", "Tasks", title, values)
 
 
@@ -118,4 +119,4 @@ def name_task(peer: Peer, task_id: str) -> str:
         task = peer.home[TaskStore].get(task_id)
     except NotFoundError, UsageError:
         return task_id[:8]
-    return task.name or filters.format_title(task.text or task.method)
+    return task.name or one_line(task.text or task.method, _MAX_TITLE_CHARS)

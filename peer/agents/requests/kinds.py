@@ -1,0 +1,69 @@
+"""The interface through which the core lists, reads and orders both kinds of work (REQUEST-4).
+
+A *request* is for one agent, and a *task* for any worker. Each kind keeps its own scheduler. The
+*holder* of a request is its agent, or its requester until it is assigned. That of a task is its
+submitter's machine. An extension's kind answers only for the work in this machine's databases;
+the core carries its listings, reads and orders between machines.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from peer.agents.request_summaries import KindName, Need, RequestSummary, Wait, format_time
+from peer.agents.turns.states import RequestState
+from peer.home.local_peer import LocalPeer
+
+__all__ = [
+    "Board",
+    "Need",
+    "RequestState",
+    "RequestSummary",
+    "Selection",
+    "Wait",
+    "WorkKind",
+    "format_time",
+]
+
+
+class Selection(NamedTuple):
+    """The work to list. By default, that is all that is open or has failed.
+
+    Attributes:
+        prefixes: If any, only the work whose id begins with one of them, in whichever state.
+        since_ms: Also the work that has finished since this Unix time. A kind may return more.
+        agent: The only agent whose gaps are of interest, or "".
+    """
+
+    prefixes: tuple[str, ...] = ()
+    since_ms: int | None = None
+    agent: str = ""
+
+
+class Board(NamedTuple):
+    """Some requests and tasks, with a sentence for each gap in this machine's knowledge."""
+
+    requests: list[RequestSummary]
+    gaps: list[str]
+
+    def list_of_person(self, name: str) -> list[RequestSummary]:
+        """Return the requests of an invited person, without those of a member with that name."""
+        return [each for each in self.requests if each.is_from_person and each.sender == name]
+
+
+class WorkKind:
+    """One kind of work. The argument `viewer` is the user's peer on this machine, or an agent."""
+
+    kind: KindName
+
+    def list(self, viewer: LocalPeer, selection: Selection) -> Board:
+        """Return the selected work that the viewer may see, in any order."""
+        raise NotImplementedError
+
+    def read(self, viewer: LocalPeer, id: str, part: str) -> object:
+        """Return the `show`, `log`, `diff` or `result` of the work with a full id."""
+        raise NotImplementedError
+
+    def order(self, viewer: LocalPeer, id: str, action: str, text: str = "") -> object:
+        """Apply `cancel`, `retry`, `tell`, `answer` or `reject` to the work with a full id."""
+        raise NotImplementedError
