@@ -73,6 +73,8 @@ class Caller:
             an agent.
         task: The caller's task. Its working directory is untrusted, and must not be inspected.
         program: The calling agent's program, if the environment does not name it.
+        is_relayed: Whether it acts through another machine, or is a hosted agent. This process's
+            environment then says nothing about it, and nothing that it reads counts as reviewed.
     """
 
     session_id: int | None = None
@@ -80,6 +82,7 @@ class Caller:
     allows_secrets: bool = False
     task: CallingTask | None = None
     program: str = ""
+    is_relayed: bool = False
 
     @property
     def is_agent(self) -> bool:
@@ -148,6 +151,8 @@ def refuse_restricted_action() -> NoReturn:
 
 def get_agent_name(caller: Caller) -> str:
     """Return the name of the calling agent, such as `claude`, or "" if the user is calling."""
+    if caller.is_relayed:
+        return caller.program and to_agent_name(caller.program)
     is_agent = caller.program or caller.session_id is not None
     if not (is_agent or is_called_by_agent()):
         return ""

@@ -569,29 +569,42 @@ class Handover:
     needs_folder: bool = False
 
 
-ControlAction = Literal["pause", "resume", "cancel", "retry"]
+ControlAction = Literal[
+    "pause", "resume", "cancel", "retry", "tell", "answer", "reject", "show", "log", "diff"
+]
 
 
 @record(kw_only=True)
 class Control:
-    """The body of an order that an agent pause or resume, or cancel or retry a request.
+    """The body of an order to an agent, or to the holder of a request or a task.
 
     Attributes:
-        request: The id of that request. Without it, `cancel` means the request of the latest turn.
+        request: The id of that work. Without it, `cancel` means the request of the latest turn.
+        text: The note, answer, feedback or reason for a task.
+        attempt: The attempt whose question or result the order is about.
+        options: The further arguments of the command, by name.
     """
 
     kind: ClassVar[str] = "control"
     action: ControlAction
     request: ItemId | None = None
+    text: Text = ""
+    attempt: Count | None = None
+    options: dict[str, Any] | None = None
 
 
 @record(kw_only=True)
 class ControlResult:
-    """The body of the reply to a `Control`: whether it took effect, and a sentence for the user."""
+    """The body of the reply to a `Control`: whether it took effect, and a sentence for the user.
+
+    Attributes:
+        exit_code: For a refusal, that of the command.
+    """
 
     kind: ClassVar[str] = "control-result"
     is_applied: bool
     text: Line
+    exit_code: Annotated[int, Between(1, 6)] | None = None
 
 
 AssignmentState = Literal[

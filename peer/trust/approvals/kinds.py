@@ -250,7 +250,7 @@ def load_digests(peer: LocalPeer, kind: str, subject: str) -> dict[str, str]:
 
 def record_shown(peer: LocalPeer, kind: str, subject: str, digests: Iterable[str]) -> None:
     """Replace the digests that the user last saw of a subject. An agent's reading has no effect."""
-    if get_agent_name(peer.caller):
+    if get_agent_name(peer.caller) or peer.caller.is_relayed:
         return
     store = peer.home[ApprovalStore]
     with peer.home.db.atomic(durable=True):

@@ -30,7 +30,7 @@ def get_calling_task(peer: LocalPeer) -> Task | None:
         HumanNeededError: The process belongs to a task of a different identity.
     """
     address, _, attempt_id = os.environ.get(TASK_VARIABLE, "").partition("/")
-    if not attempt_id:
+    if not attempt_id or peer.caller.is_relayed:
         return None
     if address != peer.address:
         raise HumanNeededError(

@@ -39,7 +39,7 @@ def record_diff(
         is_combined: Whether the diff was that of all tasks that can be merged.
         elsewhere: The IDs of tasks in repositories that it left out, whose reviews still apply.
     """
-    if get_agent_name(peer.caller):
+    if get_agent_name(peer.caller) or peer.caller.is_relayed:
         return
     shown = {task.id: commits for task in tasks if (commits := list_shown_commits(task))}
     with peer.home.transaction():
