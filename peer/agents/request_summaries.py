@@ -150,12 +150,14 @@ class SummaryStore(Store):
 
     def load_progress(self, ids: Sequence[str]) -> dict[str, _Progress]:
         """Return the progress of each request among some ids that has an input."""
-        turns = "FROM turn WHERE turn.request_id = turn_cause.request_id"
+        turns, runs = (
+            f"FROM {n} WHERE request_id = turn_cause.request_id" for n in ("turn", "run")
+        )
         rows = self._db.read_batched(
             "SELECT request_id, kind, subject, text, total(state = 'handled'),"
-            f" (SELECT total(micro_usd) {turns}),"
+            f" (SELECT total(micro_usd) {runs}),"
             f" (SELECT max(coalesce(ended_at, started_at)) {turns}),"
-            f" (SELECT total(charge) {turns}), min(row_id) FROM turn_cause"
+            f" (SELECT total(charge) {runs}), min(row_id) FROM turn_cause"
             " WHERE request_id IN (:batch) AND parent_turn IS NULL GROUP BY request_id",
             ids,
         )
@@ -174,7 +176,7 @@ class SummaryStore(Store):
         """Return the id, parent, requester and own micro-USD of each child of some requests."""
         rows = self._db.read_batched(
             "SELECT id, parent_id, requester,"
-            " (SELECT total(micro_usd) FROM turn WHERE request_id = request.id)"
+            " (SELECT total(micro_usd) FROM run WHERE request_id = request.id)"
             " FROM request WHERE parent_id <> '' AND parent_id IN (:batch)",
             ids,
         )

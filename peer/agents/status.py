@@ -410,7 +410,7 @@ def summarize_turns(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
             if local is not None:
                 turns = local.home[TurnStore].list_turns_since(since_ms)
             if local is not None and local.folder:  # A heartbeat may be newer than a copy.
-                usage = local.home[UsageStore].list_turn_usage(since_ms, peer.clock.wall_ms())
+                usage = local.home[UsageStore].list_usage(since_ms, peer.clock.wall_ms())
         yield {
             "name": agent.name,
             "turns": None if turns is None else len(turns),

@@ -322,39 +322,6 @@ CREATE TABLE IF NOT EXISTS merge_queue_change (
     change_count INTEGER NOT NULL DEFAULT 1
 ) WITHOUT ROWID;
 
--- The runs of agents and remote workers on tasks; see `peer.coding.tasks.storage.rows.AgentRun`.
-CREATE TABLE IF NOT EXISTS agent_run (
-    row_id           INTEGER PRIMARY KEY,
-    task_row_id      INTEGER NOT NULL,
-    attempt          INTEGER NOT NULL,
-    engine           TEXT NOT NULL,
-    model            TEXT NOT NULL,
-    session_id       TEXT,
-    started_at       INTEGER NOT NULL,
-    ended_at         INTEGER,
-    tokens           INTEGER NOT NULL DEFAULT 0,
-    micro_usd        INTEGER NOT NULL DEFAULT 0,
-    charge           INTEGER NOT NULL DEFAULT 0,
-    reason           TEXT NOT NULL DEFAULT '',
-    state            TEXT NOT NULL DEFAULT 'idle',
-    -- Set once the engine has reported its model, which then replaces `model`.
-    requested_model  TEXT,
-    -- 0 if one peer did the work for another, and this peer only coordinated it.
-    is_own           INTEGER NOT NULL DEFAULT 1,
-    -- Set if this peer assigned the run to a pool worker, and reports its cost.
-    is_pool_run      INTEGER NOT NULL DEFAULT 0,
-    -- Set if the engine has stated that the run costs nothing.
-    is_free          INTEGER NOT NULL DEFAULT 0,
-    -- A run outlives its task, so it keeps the names under which its cost is reported.
-    project          TEXT NOT NULL DEFAULT '',
-    labels           TEXT NOT NULL DEFAULT '',
-    submitter        TEXT NOT NULL DEFAULT '',
-    is_private       INTEGER NOT NULL DEFAULT 1
-);
-CREATE INDEX IF NOT EXISTS agent_run_task ON agent_run (task_row_id, row_id);
-CREATE INDEX IF NOT EXISTS agent_run_start ON agent_run (started_at);
-CREATE INDEX IF NOT EXISTS agent_run_last ON agent_run (coalesce(ended_at, started_at));
-
 -- The lessons of local attempts. `insight_id` and `digest` are set once a lesson is published.
 CREATE TABLE IF NOT EXISTS lesson (
     task_row_id INTEGER NOT NULL,

@@ -49,6 +49,7 @@ TABLES = {
     "request": Table("id", has_row_id=True),
     "assignment": Table("id", has_row_id=True),
     "turn": Table("id"),
+    "run": Table("row_id"),
     "turn_cause": Table("row_id"),
     "journal_entry": Table("id"),
     "insight_showing": Table("id"),

@@ -150,36 +150,6 @@ class RunningTurn:
         with suppress(OSError), open(open_private(path, os.O_WRONLY | os.O_APPEND), "ab") as file:
             file.write(data)
 
-    def record_usage(
-        self,
-        engine: str,
-        tokens: int,
-        micro_usd: int,
-        charge: int,
-        sessions: str,
-        *,
-        is_durable: bool,
-    ) -> None:
-        """Store the turn's total usage so far, so that it counts even if this process is killed.
-
-        Args:
-            engine: The engine, followed by a space and the model if that is known.
-            tokens: The tokens of all engines that have run in this turn.
-            micro_usd: Their cost in millionths of a dollar.
-            charge: The part of the budget that their usage without a price has used up.
-            sessions: Their conversations; see `TurnRecord`.
-            is_durable: Whether the record must also survive a power failure.
-        """
-        with self.peer.home.transaction(durable=is_durable):
-            self.peer.home[TurnStore].update_turn(
-                self.id,
-                engine=engine,
-                tokens=tokens,
-                micro_usd=micro_usd,
-                charge=charge,
-                sessions=sessions,
-            )
-
     def check_interrupt(self) -> TurnResult | None:
         """Return a result if a timeout, halt, pause or cancellation ends the turn, or None."""
         peer = self.peer

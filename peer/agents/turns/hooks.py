@@ -79,10 +79,6 @@ class TurnHooks:
         """Return the open work of trusted peers, apart from their requests."""
         return ()
 
-    def compute_delegated_cost(self, peer: LocalPeer, since_ms: int) -> tuple[int, int]:
-        """Return the cost and the charge, in micro-USD, of others' work for it since a time."""
-        return 0, 0
-
     def describe_work(self, host: LocalPeer, subject: str) -> Row | None:
         """Return fields of the `Span` for some `awaited_work`, or None if a machine lacks it."""
         return None

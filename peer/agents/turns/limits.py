@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from peer.agents.definition.config import EVENT_SHARE, load_agent_config
 from peer.agents.turns.hooks import TurnHooks
@@ -12,11 +12,17 @@ from peer.agents.turns.store import LINKED, Cause, TurnRecord, TurnStore
 from peer.agents.turns.writers import Share, Writers
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.engines.prices import UNPRICED_RULE
-from peer.home.agent_facts import Guard, describe_absent_directory, is_unconfined_agent
+from peer.home.agent_facts import (
+    Guard,
+    describe_absent_directory,
+    find_host_folder,
+    is_unconfined_agent,
+)
+from peer.home.clock import read_horizon_ms
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import state_keys, statistics
-from peer.home.storage.usage import UsageStore
+from peer.home.storage import open_home_in, state_keys, statistics
+from peer.home.storage.usage import RunUsage, UsageStore
 from peer.home.text import format_count, format_usd, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.outlets import announce_private_data
@@ -34,18 +40,20 @@ _RESTRICTED_SHARE = 0.5
 
 
 def compute_daily_cost(peer: LocalPeer) -> tuple[int, int]:
-    """Return the known cost and the charge of 24 hours' turns and delegated work, in micro-USD."""
-    since_ms = peer.clock.wall_ms() - DAY_MS
-    micro_usd, charge = _sum_delegated_cost(peer, since_ms)
-    for turn in peer.home[TurnStore].list_turns_since(since_ms):
-        micro_usd += turn.micro_usd
-        charge += turn.charge
-    return micro_usd, charge
+    """Return the known cost and the charge of 24 hours' turns and tasks, in micro-USD."""
+    usage = _sum_usage(peer, peer.clock.wall_ms() - DAY_MS)
+    return usage.micro_usd, usage.charge
 
 
-def _sum_delegated_cost(peer: LocalPeer, since_ms: int) -> tuple[int, int]:
-    costs = [hooks.compute_delegated_cost(peer, since_ms) for hooks in list_hooks(TurnHooks)]
-    return sum(micro_usd for micro_usd, _ in costs), sum(charge for _, charge in costs)
+def _sum_usage(peer: LocalPeer, since_ms: int) -> RunUsage:
+    """Return the usage of an agent's turns, and of its tasks on its host, since a time."""
+    store = peer.home[TurnStore]
+    totals = [store.sum_usage(since_ms)]
+    if store.has_history("task") and (host_folder := find_host_folder(peer.folder)):
+        with closing(open_home_in(host_folder)) as host:
+            until_ms = read_horizon_ms(peer.clock)
+            totals.append(host[UsageStore].sum_agent_usage(peer.name, since_ms, until_ms))
+    return RunUsage._make(map(sum, zip(*totals, strict=True)))
 
 
 def compute_remaining_budget(peer: LocalPeer, *, is_restricted: bool = False) -> int:
@@ -69,19 +77,10 @@ def _list_charter_remainders(peer: LocalPeer, resource: str, share: float = 1) -
     """Return the unspent part of each of the charter's budgets of `tokens` or `money` per peer."""
     remainders = []
     for budget in get_authorization(peer).policy.get_budgets(resource):
-        since_ms = peer.clock.wall_ms() - budget.window_ms
-        tokens, money = sum_turn_usage(peer, since_ms)
-        spent = money + sum(_sum_delegated_cost(peer, since_ms)) if resource == "money" else tokens
+        usage = _sum_usage(peer, peer.clock.wall_ms() - budget.window_ms)
+        spent = usage.spent if resource == "money" else usage.tokens
         remainders.append(int(budget.amount * share) - spent)
     return remainders
-
-
-def sum_turn_usage(peer: LocalPeer, since_ms: int) -> tuple[int, int]:
-    """Return the tokens and the micro-USD, with charges, of the turns since a local time."""
-    store, now_ms = peer.home[UsageStore], peer.clock.wall_ms()
-    turns = store.list_turn_usage(since_ms, now_ms)
-    money = sum(usage.micro_usd for usage in turns) + store.sum_turn_charges(since_ms, now_ms)
-    return sum(usage.tokens for usage in turns), money
 
 
 def _find_exhausted_charter_budget(peer: LocalPeer) -> str:

@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Literal
 
-from peer.home.storage.database import Store, make_placeholders
+from peer.home.storage.database import make_placeholders
+from peer.home.storage.usage import UsageStore
 from soma_protocol.records import NamedTuple, record
 
 CANCELLED = "its owner has cancelled it"
@@ -142,7 +143,7 @@ class TurnRecord(NamedTuple):
         summary: The runner's summary, or else its final text.
         error: The reason for a failure.
         engine: The engine that ran last, followed by a space and the model if that is known.
-        micro_usd: The known cost in millionths of a dollar.
+        micro_usd: The known cost of its runs in millionths of a dollar.
         charge: The part of a budget that its usage without a price has used up, in the same unit.
         sessions: A JSON object with the ID and total usage of each of its engines' conversations.
         changes: Its `TurnChanges` as JSON, or "" if it has changed no file.
@@ -195,11 +196,15 @@ _INSERT_CAUSE = (
     f" VALUES ({make_placeholders(Cause._fields)}) ON CONFLICT (kind, subject) DO"
 )
 _UPDATE_CAUSE = ", ".join(f"{name} = excluded.{name}" for name in Cause._fields[2:])
-_SELECT_TURN = f"SELECT {', '.join(TurnRecord._fields)} FROM turn"
+_RUN_TOTALS = {
+    name: f"(SELECT CAST(total({name}) AS INTEGER) FROM run WHERE turn_id = turn.id)"
+    for name in ("tokens", "micro_usd", "charge")
+}
+_SELECT_TURN = f"SELECT {', '.join(_RUN_TOTALS.get(n, n) for n in TurnRecord._fields)} FROM turn"
 _SELECT_REQUEST = f"SELECT {', '.join(Request._fields)} FROM request"
 
 
-class TurnStore(Store):
+class TurnStore(UsageStore):
     """The tables `request`, `turn` and `turn_cause`. Writes require a transaction."""
 
     def save_request(self, request: Request) -> None:
@@ -465,11 +470,16 @@ class TurnStore(Store):
         turn = TurnRecord(
             turn_id, now_ms, depth, causes, after_row_id, journal_id or turn_id, is_continuation
         )._replace(request_id=request_id)
-        self._db.write(
-            f"INSERT INTO turn ({', '.join(turn._fields)}) VALUES ({make_placeholders(turn)})",
-            *turn,
-        )
+        row = {name: value for name, value in turn._asdict().items() if name not in _RUN_TOTALS}
+        sql = f"INSERT INTO turn ({', '.join(row)}) VALUES ({make_placeholders([*row])})"
+        self._db.write(sql, *row.values())
         return turn
+
+    def start_run(self, turn: TurnRecord, agent: str, engine: str, model: str, now_ms: int) -> int:
+        """Store the start of an engine's run in an agent's turn, and return its row id."""
+        request = self.find_request(turn.request_id) or Request("", "", 0)
+        names = {"request_id": turn.request_id, "agent": agent, "goal": request.goal}
+        return self.add_run(engine, model, now_ms, turn_id=turn.id, **names)
 
     def find_turn(self, turn_id: int) -> TurnRecord | None:
         """Return the turn with an id, or None."""
@@ -549,6 +559,7 @@ class TurnStore(Store):
 
     def rewind(self, now_ms: int, shift_ms: int) -> None:
         """Date the turns from the future to `now_ms`, and make causes due `shift_ms` earlier."""
+        self.rewind_runs(now_ms)
         self._db.write(
             "UPDATE turn SET started_at = min(started_at, ?1), ended_at = min(ended_at, ?1)"
             " WHERE coalesce(ended_at, started_at) > ?1",

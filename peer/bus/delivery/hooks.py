@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Literal
+from collections.abc import Callable
+from typing import Literal
 
 from peer.home.extension_points import ExtensionPoint, list_hooks
 from peer.home.local_peer import LocalPeer
 from soma_protocol.messages import Item
-
-if TYPE_CHECKING:
-    from peer.home.storage.usage import Usage
 
 # The names under which usage is reported, or the handling of received messages.
 Disclosure = Literal["usage names", "progress"]
@@ -33,10 +30,6 @@ class DeliveryHooks:
     def defers_removals(self, peer: LocalPeer) -> bool:
         """Return whether attachments are so frequent that removing them waits for another push."""
         return False
-
-    def list_usage(self, peer: LocalPeer, since_ms: int) -> Sequence[Usage]:
-        """Return the usage of the agents that the extension has run on this peer since a time."""
-        return ()
 
     def withholds(self, peer: LocalPeer, subject: Disclosure) -> bool:
         """Return whether the user's settings keep something from the other members."""

@@ -9,8 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.bus.delivery.hooks import DeliveryHooks, may_disclose
-from peer.home.extension_points import list_hooks
+from peer.bus.delivery.hooks import may_disclose
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import find_secret, mask_secrets
 from peer.home.storage import state_keys
@@ -32,10 +31,9 @@ _PeriodKey = tuple[int, SpendingGroup | None]
 
 
 def list_local_usage(peer: LocalPeer, since_ms: int) -> list[Usage]:
-    """Return the usage of each turn and other agent run on this peer since a time, oldest first."""
-    runs = [run for hooks in list_hooks(DeliveryHooks) for run in hooks.list_usage(peer, since_ms)]
-    turns = peer.home[UsageStore].list_turn_usage(since_ms, peer.clock.wall_ms())
-    return sorted(runs + turns, key=lambda usage: usage.at_ms)
+    """Return the usage of the runs on this peer since a time, by period and oldest first."""
+    totals = peer.home[UsageStore].list_usage(since_ms, peer.clock.wall_ms())
+    return [usage for usage in totals if usage.at_ms >= since_ms and not usage.worker]
 
 
 def build_own_report(peer: LocalPeer, free_bytes: int = MAX_SPENDING_BYTES) -> Spending | None:

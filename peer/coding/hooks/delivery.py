@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from peer.bus.delivery.hooks import DeliveryHooks, Disclosure
 from peer.coding.sessions.settings import SESSIONS
 from peer.coding.sessions.state_keys import AGENT_LIFECYCLE
 from peer.coding.tasks.heartbeat import cadence
-from peer.coding.tasks.storage.spending import SpendingStore
 from peer.coding.tasks.storage.statistics import has_any_task
 from peer.engines.settings import WORK
 
 if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
-    from peer.home.storage.usage import Usage
 
 _SESSION_TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
 _LATEST_STATE = (
-    "(SELECT state FROM agent_run WHERE task_row_id = task.row_id ORDER BY row_id DESC LIMIT 1)"
+    "(SELECT state FROM run WHERE task_row_id = task.row_id ORDER BY row_id DESC LIMIT 1)"
 )
 _SELECT_LIFECYCLES = (
     f"SELECT iif({_LATEST_STATE} = 'warm', 'warm', 'busy') FROM task"
@@ -41,9 +38,6 @@ class CodingDeliveryHooks(DeliveryHooks):
 
     def defers_removals(self, peer: LocalPeer) -> bool:
         return has_any_task(peer.home.db)
-
-    def list_usage(self, peer: LocalPeer, since_ms: int) -> Sequence[Usage]:
-        return peer.home[SpendingStore].list_run_usage(since_ms, peer.clock.wall_ms())
 
     def withholds(self, peer: LocalPeer, subject: Disclosure) -> bool:
         if subject == "progress":

@@ -67,14 +67,6 @@ class CodingTurnHooks(TurnHooks):
 
         return list_active_work(peer)
 
-    def compute_delegated_cost(self, peer: LocalPeer, since_ms: int) -> tuple[int, int]:
-        """Return the cost and the charge of the agent's tasks, which run on its host."""
-        if not peer.home[TurnStore].has_history("task"):
-            return 0, 0
-        from peer.coding.tasks.turns.task_records import compute_task_cost
-
-        return compute_task_cost(peer, since_ms)
-
     def describe_work(self, host: LocalPeer, subject: str) -> Row | None:
         """Return the state, times and cost of a task, for the trace of its request."""
         from peer.coding.tasks.turns.task_records import describe_task

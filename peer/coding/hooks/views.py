@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from peer.coding.forge.schedule import is_watching, list_poll_times
 from peer.coding.sessions.action_items import list_stuck_session_items
@@ -24,9 +23,6 @@ from peer.interfaces.views.sections import Section
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import load_effective_charters
 
-if TYPE_CHECKING:
-    from peer.home.storage.usage import Usage
-
 _DAILY_COUNTS = ("to_answer", "to_review", "to_accept", "held", "to_merge", "done", "failed")
 
 
@@ -34,7 +30,7 @@ def _has_tasks(peer: LocalPeer) -> bool:
     """Return whether a home has a task, its own or as a standby, or the usage of a deleted one."""
     return any(
         peer.home.db.read_cached(f"SELECT 1 FROM {table} LIMIT 1")
-        for table in ("task", "task_standby", "agent_run")
+        for table in ("task", "task_standby", "run WHERE turn_id = 0")
     )
 
 
@@ -119,12 +115,6 @@ class CodingViewHooks(ViewHooks):
         from peer.coding.delegation.briefing import describe_session_tasks
 
         return [describe_session_tasks(peer)]
-
-    def list_remote_usage(self, peer: LocalPeer, since_ms: int) -> Iterable[tuple[str, Usage]]:
-        """Return the usage of the user's tasks on other peers."""
-        from peer.coding.tasks.storage.spending import SpendingStore
-
-        return peer.home[SpendingStore].list_delegated_usage(since_ms, peer.clock.wall_ms())
 
     def extend_members(self, peer: LocalPeer, listing: MemberListing) -> None:
         """Add the engines that members offer, the work that they have announced, and the pools."""

@@ -613,9 +613,6 @@ CREATE TABLE turn (
     summary         TEXT NOT NULL DEFAULT '',
     error           TEXT NOT NULL DEFAULT '',
     engine          TEXT NOT NULL DEFAULT '',
-    tokens          INTEGER NOT NULL DEFAULT 0,
-    micro_usd       INTEGER NOT NULL DEFAULT 0,
-    charge          INTEGER NOT NULL DEFAULT 0,
     sessions        TEXT NOT NULL DEFAULT '{}',
     is_suspended    INTEGER NOT NULL DEFAULT 0,
     changes         TEXT NOT NULL DEFAULT '',
@@ -625,6 +622,46 @@ CREATE TABLE turn (
 CREATE INDEX turn_request ON turn (request_id);
 CREATE INDEX turn_started ON turn (started_at);
 CREATE INDEX turn_journal ON turn (journal_id);
+
+-- The runs of engines for turns and tasks; see `peer.home.storage.usage`.
+CREATE TABLE run (
+    row_id          INTEGER PRIMARY KEY,
+    turn_id         INTEGER NOT NULL DEFAULT 0,
+    task_row_id     INTEGER NOT NULL DEFAULT 0,
+    attempt         INTEGER NOT NULL DEFAULT 0,
+    -- The engine's name, or the address of the peer that ran it.
+    engine          TEXT NOT NULL,
+    model           TEXT NOT NULL,
+    -- Set once the engine has reported its model, which then replaces `model`.
+    requested_model TEXT,
+    session_id      TEXT,
+    state           TEXT NOT NULL DEFAULT 'idle',
+    reason          TEXT NOT NULL DEFAULT '',
+    started_at      INTEGER NOT NULL,
+    ended_at        INTEGER,
+    tokens          INTEGER NOT NULL DEFAULT 0,
+    micro_usd       INTEGER NOT NULL DEFAULT 0,
+    charge          INTEGER NOT NULL DEFAULT 0,
+    -- Set if the engine has stated that the run costs nothing.
+    is_free         INTEGER NOT NULL DEFAULT 0,
+    -- 0 if one peer did the work for another, and this peer only coordinated it.
+    is_own          INTEGER NOT NULL DEFAULT 1,
+    -- Set if this peer assigned the run to a pool worker, and reports its cost.
+    is_pool_run     INTEGER NOT NULL DEFAULT 0,
+    -- The names under which it is booked.
+    request_id      TEXT NOT NULL DEFAULT '',
+    agent           TEXT NOT NULL DEFAULT '',
+    goal            TEXT NOT NULL DEFAULT '',
+    project         TEXT NOT NULL DEFAULT '',
+    labels          TEXT NOT NULL DEFAULT '',
+    submitter       TEXT NOT NULL DEFAULT '',
+    is_private      INTEGER NOT NULL DEFAULT 1
+);
+CREATE INDEX run_turn ON run (turn_id);
+CREATE INDEX run_task ON run (task_row_id);
+CREATE INDEX run_request ON run (request_id);
+CREATE INDEX run_time ON run (coalesce(ended_at, started_at));
+CREATE INDEX run_agent ON run (agent, coalesce(ended_at, started_at));
 
 CREATE TABLE turn_cause (
     row_id           INTEGER PRIMARY KEY,

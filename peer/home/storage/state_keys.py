@@ -156,6 +156,7 @@ ROUTE_RETRY = KeyFamily(TextKey, "route_retry")  # Attempts, due time, last row 
 LAST_RECEIPT = KeyFamily(BytesKey, "last_receipt")
 CONFIRMED_ORDERS = KeyFamily(TextKey, "confirmed_orders")  # Their digests.
 SPENDING_REPORT = KeyFamily(BytesKey, "spending_report")
+RUN_REVISION = IntKey("run_revision")  # Rises whenever the usage in the table `run` changes.
 ANNOUNCED_BUNDLE_HASH = KeyFamily(TextKey, "announced_bundle_hash")
 BRIDGE_ROUTES = KeyFamily(TextKey, "bridge_routes")  # Each as `LINK>CLUSTER`.
 

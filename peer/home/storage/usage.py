@@ -1,32 +1,73 @@
-"""Read the usage of turns, in the form in which all usage of agents is reported."""
+"""Store each run of an engine, for a turn or a task. Every total and budget is a query here.
+
+A run is stored when it starts, and its usage while it runs, so a killed run still counts. It keeps
+the names under which it is booked, because it outlives its turn or task. It is dated at its end, or
+at its start if it has none.
+
+A peer also keeps the usage that others report for its work, with that worker's address in place of
+the engine. Only the peer that ran an engine reports the run, so nothing is counted twice.
+"""
 
 from __future__ import annotations
 
-from peer.home.storage.database import Store
-from soma_protocol import DAY_MS
+from peer.home.storage import state_keys
+from peer.home.storage.database import Store, make_placeholders
+from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.records import NamedTuple
 
-# The turn of a command or a function has no known usage.
-_SELECT_TURN_USAGE = (
-    "SELECT coalesce(ended_at, started_at), tokens, micro_usd, 1, charge > 0, engine FROM turn"
-    " WHERE started_at >= ? AND (tokens OR micro_usd OR charge)"
+MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
+RUN_SUMS = (
+    "CAST(total(tokens) AS INTEGER), CAST(total(micro_usd) AS INTEGER),"
+    " CAST(total(charge) AS INTEGER)"
 )
-_SELECT_CHARGES = (
-    "SELECT coalesce(ended_at, started_at), charge FROM turn WHERE started_at >= ? AND charge"
+RUN_TIME = "coalesce(ended_at, started_at)"  # Must match the indexes of `run`.
+_HOURLY_MS = 2 * DAY_MS  # Older usage is added up by day.
+# A run that failed or is starting without any usage has not reached a model.
+_HAS_REACHED_MODEL = (
+    "(tokens OR micro_usd OR charge OR (ended_at AND reason = '' AND instr(engine, '@') = 0))"
 )
+_IS_UNPRICED = "(charge > 0 OR NOT (micro_usd OR is_free))"
+_SELECT_USAGE = (
+    f"SELECT max({RUN_TIME}), sum(tokens), sum(micro_usd), count(*), sum({_IS_UNPRICED}),"
+    " CASE WHEN is_pool_run THEN 'pool' ELSE engine END, model, project, labels, is_private,"
+    f" submitter, agent, goal FROM run WHERE {RUN_TIME} BETWEEN ?1 AND ?2"
+    f" AND (is_own OR is_pool_run) AND {_HAS_REACHED_MODEL} GROUP BY {RUN_TIME}"
+    f" - {RUN_TIME} % CASE WHEN {RUN_TIME} < ?3 THEN {DAY_MS} ELSE {HOUR_MS} END,"
+    " 6, 7, 8, 9, 10, 11, 12, 13 ORDER BY 1"
+)
+
+
+class RunUsage(NamedTuple):
+    """The usage of one or more runs.
+
+    Attributes:
+        micro_usd: The known cost, in millionths of a US dollar.
+        charge: The part of a budget that the usage without a price has used up, in the same unit.
+    """
+
+    tokens: int
+    micro_usd: int
+    charge: int = 0
+
+    @property
+    def spent(self) -> int:
+        """The part of a budget that they have used up, in millionths of a dollar."""
+        return self.micro_usd + self.charge
 
 
 class Usage(NamedTuple):
-    """The usage of one agent run, or the total of several.
+    """The total of the runs that share a period and their names.
 
     Attributes:
-        at_ms: The end of the latest run, or its start while it runs.
+        at_ms: The time of the latest run.
         runs: The number of runs.
         unpriced_runs: The number of them whose cost is unknown.
         model: The engine and its model, or "" if they are unknown.
-        project: The name of its repository, or "" if it has none.
-        is_private: Whether the project and the labels must not be disclosed.
-        submitter: The full address of the peer that it ran for, or "" for the local peer.
+        project: The name of the client, or else of the repository, or "".
+        is_private: Whether the project, the labels and the goal must not be disclosed.
+        submitter: The full address of the peer that they ran for, or "" for the local peer.
+        agent: The name of the agent whose turns or tasks they served, or "".
+        worker: The full address of the other peer that ran them, or "".
     """
 
     at_ms: int
@@ -39,17 +80,93 @@ class Usage(NamedTuple):
     labels: tuple[str, ...] = ()
     is_private: bool = False
     submitter: str = ""
+    agent: str = ""
+    goal: str = ""
+    worker: str = ""
+
+
+def get_period_start(at_ms: int, now_ms: int) -> int:
+    """Return the start of the hour, or for older usage of the day, in which a run is reported."""
+    return at_ms - at_ms % (HOUR_MS if at_ms >= _get_hourly_start(now_ms) else DAY_MS)
+
+
+def _get_hourly_start(now_ms: int) -> int:
+    return (now_ms - _HOURLY_MS) // DAY_MS * DAY_MS
 
 
 class UsageStore(Store):
-    """Queries on the usage in the table `turn`."""
+    """The table `run`. Writes require a transaction."""
 
-    def sum_turn_charges(self, since_ms: int, now_ms: int) -> int:
-        """Return the part of a budget that turns without a price have used up since a time."""
-        rows = self._db.read_cached(_SELECT_CHARGES, since_ms - since_ms % DAY_MS - DAY_MS)
-        return sum(charge for at_ms, charge in rows if since_ms <= at_ms <= now_ms + DAY_MS)
+    def add_run(self, engine: str, model: str, now_ms: int, **columns: object) -> int:
+        """Store the start of a run, with further columns, and return its row id."""
+        columns |= {"engine": engine, "model": model, "started_at": now_ms}
+        values = [*columns.values()]
+        sql = f"INSERT INTO run ({', '.join(columns)}) VALUES ({make_placeholders(values)})"
+        return self._db.insert(sql, *values)
 
-    def list_turn_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
-        """Return the usage of each of this peer's turns since a time."""
-        rows = self._db.read_cached(_SELECT_TURN_USAGE, since_ms - since_ms % DAY_MS - DAY_MS)
-        return [Usage(*row) for row in rows if since_ms <= row[0] <= now_ms + DAY_MS]
+    def update_run(self, run_id: int, session_id: str | None, usage: RunUsage) -> None:
+        """Store a run's total usage, and its engine's session id unless that is None."""
+        self._change_runs(
+            "session_id = coalesce(?, session_id), tokens = ?, micro_usd = ?, charge = ?"
+            " WHERE row_id = ?",
+            session_id,
+            *(min(amount, MAX_USAGE) for amount in usage),
+            run_id,
+        )
+
+    def mark_run_free(self, run_id: int) -> None:
+        """Record that a run's cost of zero was reported, and is not merely unknown."""
+        self._change_runs("is_free = 1 WHERE row_id = ?", run_id)
+
+    def set_run_model(self, run_id: int, model: str) -> None:
+        """Record the model that a run's engine, or its remote worker, has reported."""
+        changes = "requested_model = coalesce(requested_model, model), model = ?"
+        self._change_runs(f"{changes} WHERE row_id = ?", model, run_id)
+
+    def set_run_state(self, run_id: int, state: str) -> None:
+        """Record a run's latest lifecycle state."""
+        self._db.write("UPDATE run SET state = ? WHERE row_id = ?", state, run_id)
+
+    def end_run(self, run_id: int, reason: str, ended_at: int | None) -> None:
+        """Record the end of a run.
+
+        Args:
+            run_id: The run's row id.
+            reason: The reason for a failure, or "" if it ended normally.
+            ended_at: The end time, or None if it was interrupted and can be resumed.
+        """
+        self._change_runs("ended_at = ?, reason = ? WHERE row_id = ?", ended_at, reason, run_id)
+
+    def rewind_runs(self, now_ms: int) -> None:
+        """Date the runs from the future to `now_ms`."""
+        changes = "started_at = min(started_at, ?1), ended_at = min(ended_at, ?1)"
+        self._change_runs(f"{changes} WHERE {RUN_TIME} > ?1", now_ms)
+
+    def _change_runs(self, clauses: str, *values: object) -> None:
+        self._db.write(f"UPDATE run SET {clauses}", *values)
+        self._db.write(
+            "INSERT INTO key_value VALUES (?, 1) ON CONFLICT DO UPDATE SET value = value + 1",
+            state_keys.RUN_REVISION.name,
+        )
+
+    def sum_usage(self, since_ms: int) -> RunUsage:
+        """Return the usage since a time, without the attempts that this peer only coordinated."""
+        sql = f"SELECT {RUN_SUMS} FROM run WHERE {RUN_TIME} >= ? AND is_own"
+        return RunUsage(*self._db.read(sql, since_ms)[0])
+
+    def sum_agent_usage(self, agent: str, since_ms: int, until_ms: int) -> RunUsage:
+        """Return the usage that is booked to an agent in a period, except that of free runs."""
+        sql = f"SELECT {RUN_SUMS} FROM run WHERE agent = ? AND {RUN_TIME} BETWEEN ? + 1 AND ?"
+        return RunUsage(*self._db.read(f"{sql} AND NOT is_free", agent, since_ms, until_ms)[0])
+
+    def list_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
+        """Return the usage of each period from the one that holds `since_ms`, oldest first."""
+        # A run more than a day ahead ran under a wrong clock, and would count for years.
+        until_ms = now_ms - now_ms % HOUR_MS + DAY_MS
+        limits = get_period_start(since_ms, now_ms), until_ms, _get_hourly_start(now_ms)
+        totals = []
+        for row in self._db.read_cached(_SELECT_USAGE, *limits):
+            engine, model, project, labels, is_private, *owners = row[5:]
+            names = f"{engine} {model}".rstrip(), project, tuple(labels.split()), bool(is_private)
+            totals.append(Usage._make([*row[:5], *names, *owners, engine if "@" in engine else ""]))
+        return totals

@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from peer.home.action_item import ActionItem
     from peer.home.local_peer import LocalPeer
     from peer.home.storage.paths import Identity
-    from peer.home.storage.usage import Usage
     from peer.home.text import Row
     from peer.interfaces.views.models import Status
     from peer.interfaces.views.sections import Section
@@ -59,10 +58,6 @@ class ViewHooks:
 
     def list_briefing_sections(self, peer: LocalPeer) -> Iterable[Section]:
         """Return its sections of a session's briefing, with other peers' words quoted."""
-        return ()
-
-    def list_remote_usage(self, peer: LocalPeer, since_ms: int) -> Iterable[tuple[str, Usage]]:
-        """Return the usage of the work that other peers did for the user, with their addresses."""
         return ()
 
     def extend_members(self, peer: LocalPeer, listing: MemberListing) -> None:

@@ -16,13 +16,11 @@ from contextlib import closing, suppress
 from typing import Literal, NamedTuple
 
 from peer.bus.delivery import spending
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import get_home_root, list_identities
-from peer.home.storage.usage import Usage
+from peer.home.storage.usage import Usage, UsageStore
 from peer.home.text import Row, format_timestamp
 from peer.home.validation import format_label, select_dimension
-from peer.interfaces.views.hooks import ViewHooks
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.errors import SomaError
@@ -59,10 +57,11 @@ def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
     members = {peer.address: MemberUsage(peer.address, "current", now_ms, own_usage)}
     members |= {member.address: member for member in _read_local_peers(peer, since_ms)}
     delegated: dict[str, list[Usage]] = {}
-    for hooks in list_hooks(ViewHooks):
-        for worker, usage in hooks.list_remote_usage(peer, since_ms):
-            model = f"unknown, run by {peer.short_name(worker)}"
-            delegated.setdefault(worker, []).append(usage._replace(model=model, is_private=False))
+    for usage in peer.home[UsageStore].list_usage(since_ms, now_ms):
+        if usage.worker and usage.at_ms >= since_ms:
+            model = f"unknown, run by {peer.short_name(usage.worker)}"
+            usages = delegated.setdefault(usage.worker, [])
+            usages.append(usage._replace(model=model, is_private=False))
     names = {*get_authorization(peer).active_members, *spending.list_reporters(peer)}
     for address in {*map(peer.full_address, names), *delegated} - set(members):
         if is_pool_worker(address):  # Its coordinator reports its usage.

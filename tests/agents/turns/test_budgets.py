@@ -31,13 +31,10 @@ def set_charter_budget(office: Office, resource: str, amount: int) -> None:
 
 @pytest.fixture
 def delegated(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let an extension spend 7 micro-USD for the agent, and describe the wait for its `job`."""
+    """Let an extension describe the wait for its `job`."""
 
     class Jobs(hooks.TurnHooks):
         awaited_work = {"job": "waiting for a job"}  # noqa: RUF012 - the base class declares it
-
-        def compute_delegated_cost(self, peer, since_ms: int) -> tuple[int, int]:
-            return 4, 3
 
     monkeypatch.setattr(limits, "list_hooks", lambda _: [Jobs()])
 
@@ -46,8 +43,7 @@ def delegated(monkeypatch: pytest.MonkeyPatch) -> None:
     ("spent", "remaining", "spare"), [(0, 993, 493), (492, 501, 1), (493, 500, 0), (992, 1, 0)]
 )
 @pytest.mark.parametrize("source", ["agent.toml", "charter"])
-@pytest.mark.usefixtures("delegated")
-def test_turns_and_delegated_work_share_a_budget_of_which_linked_clusters_get_half(
+def test_costs_and_charges_share_a_budget_of_which_linked_clusters_get_half(
     office: Office, source: str, spent: int, remaining: int, spare: int
 ) -> None:
     """CAUSE-5."""
@@ -56,6 +52,7 @@ def test_turns_and_delegated_work_share_a_budget_of_which_linked_clusters_get_ha
     else:
         configure_agent(office.agent, budget_micro_usd=1_000)
     spend(office, spent, tokens=5_000)
+    homes.change_turn(office.agent, 1, micro_usd=4, charge=3)
     assert limits.compute_daily_cost(office.agent) == (spent + 4, 3)
     assert limits.compute_remaining_budget(office.agent) == remaining
     assert limits.compute_remaining_budget(office.agent, is_restricted=True) == spare

@@ -308,7 +308,7 @@ def test_queued_task_runs_although_the_migration_lacked_the_coding_tools(
         shutil.copytree(ROOT / package, tmp_path / package)
     shutil.rmtree(tmp_path / "peer/coding")
     ReleasedCli(server.base, server.env, source=tmp_path)("config", "show")
-    assert query(server.get_peer_dir("core"), "SELECT total(charge) FROM agent_run") == [(0,)]
+    assert query(server.get_peer_dir("core"), "SELECT total(charge) FROM run") == [(0,)]
     for cli in (server, server, machines.laptop):
         settle(cli)
     assert machines.laptop("task", "show", task, "--json").json["state"] == "done"

@@ -15,6 +15,7 @@ from peer.bus.mail.assignments import Assignment, AssignmentStore
 from peer.home.storage import Home, state_keys
 from peer.home.storage.mail.retention import AgeCutoff
 from peer.home.storage.problems import Problem
+from peer.home.storage.usage import RunUsage
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Severity
 from soma_protocol.remote_text import RemoteText
@@ -234,7 +235,7 @@ def charge_last_turn(owner: HomeOwner, engine: str, tokens: int, micro_usd: int)
     home = _get_home(owner)
     with home.db.atomic():
         [turn] = home[TurnStore].list_turns(1)
-        home[TurnStore].update_turn(turn.id, engine=engine, tokens=tokens, micro_usd=micro_usd)
+        change_turn(owner, turn.id, engine=engine, tokens=tokens, micro_usd=micro_usd)
 
 
 def prune_all_items(owner: HomeOwner) -> None:
@@ -297,10 +298,20 @@ def find_mail(owner: HomeOwner, mail_id: str) -> StoredMail | None:
 
 
 def change_turn(owner: HomeOwner, turn_id: int, **columns: Any) -> None:
-    """Set columns of a turn without any check."""
+    """Set columns of a turn without any check. Any usage becomes a run of that turn."""
     home = _get_home(owner)
+    store = home[TurnStore]
+    usage = RunUsage(*(columns.pop(name, 0) for name in RunUsage._fields))
     with home.db.atomic():
-        home[TurnStore].update_turn(turn_id, **columns)
+        if columns:
+            store.update_turn(turn_id, **columns)
+        if any(usage) and (turn := store.find_turn(turn_id)):
+            engine, _, model = turn.engine.partition(" ")
+            run_id = store.start_run(
+                turn, getattr(owner, "name", ""), engine, model, turn.started_at
+            )
+            store.update_run(run_id, None, usage)
+            store.end_run(run_id, "", turn.ended_at)
 
 
 def make_routines_due(owner: HomeOwner, now_ms: int) -> None:

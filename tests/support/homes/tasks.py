@@ -17,7 +17,6 @@ from peer.coding.tasks.storage.results import TaskResultStore
 from peer.coding.tasks.storage.rows import (
     AgentRun,
     ResultMetadata,
-    RunUsage,
     Task,
     TaskAttempt,
     TaskChanges,
@@ -29,6 +28,7 @@ from peer.coding.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.storage.transfers import TransferError, TransferStore
 from peer.coding.tasks.wire.tasks import Event, Outcome, State
+from peer.home.storage.usage import RunUsage
 from soma_protocol.records import replace
 from tests.support.homes import *  # noqa: F403
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows

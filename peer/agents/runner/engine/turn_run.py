@@ -36,6 +36,7 @@ from peer.home.manifest import import_member
 from peer.home.processes.child_process import TaskProcess, locate_group_records
 from peer.home.secrets import SecretDetector, mask_own_secrets
 from peer.home.storage.paths import make_private_folder
+from peer.home.storage.usage import RunUsage
 from peer.home.text import one_line
 from peer.home.version import python_command
 from peer.platform.deletion import delete_tree
@@ -153,7 +154,8 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         self._cleanup = ExitStack()
         self._server_address = ""
         self._interruption: TurnResult | None = None
-        self._saved_usage: tuple[str, int, int, int] | None = None
+        self._saved_usage: tuple[Candidate, RunUsage] | None = None
+        self._run_id = 0
         self._saved_session_id = ""
         self._spent_at_ms = 0
         self._has_acted = False
@@ -184,7 +186,16 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             self._server_address = self._cleanup.enter_context(serve_turn(self._turn))
             self._begin_steering()
             text = self._format_prompt()
-            return self.supervise(f"{_RESUMED}\n\n{text}" if self.is_resumed else text)
+            peer, store = self._turn.peer, self._turn.peer.home[TurnStore]
+            with peer.home.transaction(durable=False):
+                self._run_id = store.start_run(
+                    self._stored, peer.name, *self._candidate, peer.clock.wall_ms()
+                )
+            ending = self.supervise(f"{_RESUMED}\n\n{text}" if self.is_resumed else text)
+            with peer.home.transaction(durable=False):
+                # The error itself stays in the turn, which is deleted in time.
+                store.end_run(self._run_id, "failed" if ending.error else "", peer.clock.wall_ms())
+            return ending
 
     def _begin_steering(self) -> None:
         self._turn.steering.begin_process()
@@ -367,6 +378,9 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
                 self._write_log(f"  {entry.kind}: {result}")
         if is_model_name(event.model):
             self._reported = self._candidate._replace(model=event.model)
+        if event.is_free:
+            with self._turn.peer.home.transaction(durable=False):
+                self._turn.peer.home[TurnStore].mark_run_free(self._run_id)
         self._has_acted |= event.calls > 0
         if event.session and event.session != self._saved_session_id:
             self._saved_session_id = event.session
@@ -384,14 +398,9 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             self._write_log(f"--- {state}")
 
     def save_usage(self) -> None:
-        """Store the turn's usage together with the session's, so that a repeat subtracts it."""
+        """Store the run's usage together with the session's, so that a repeat subtracts it."""
         stored = self._stored
-        usage = (
-            str(self._reported),
-            stored.tokens + self.tokens,
-            stored.micro_usd + self.micro_usd,
-            stored.charge + self.charge,
-        )
+        usage = self._reported, RunUsage(self.tokens, self.micro_usd, self.charge)
         if usage == self._saved_usage:
             return
         sessions = json.loads(stored.sessions)
@@ -401,7 +410,11 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
                 self.session.id, earlier_tokens + self.tokens, earlier_micro_usd + self.micro_usd
             )
         is_new_session = self._saved_usage is None and bool(self._saved_session_id)
-        self._turn.record_usage(*usage, json.dumps(sessions), is_durable=is_new_session)
+        with self._turn.peer.home.transaction(durable=is_new_session):
+            store = self._turn.peer.home[TurnStore]
+            store.update_turn(stored.id, engine=str(self._reported), sessions=json.dumps(sessions))
+            store.set_run_model(self._run_id, self._reported.model)
+            store.update_run(self._run_id, None, usage[1])
         self._saved_usage = usage
 
     def _write_log(self, text: str) -> None:

@@ -14,14 +14,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from peer.agents.turns.limits import sum_turn_usage
 from peer.coding.tasks.storage.options import TaskOptions
-from peer.coding.tasks.storage.rows import MAX_USAGE, Task
+from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.task_messages import ForgeOrigin
 from peer.coding.tasks.wire.tasks import ReasonCode
 from peer.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.usage import MAX_USAGE
 from peer.home.text import format_usd
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_squad_workers
@@ -82,11 +82,11 @@ def remaining_micro_usd(peer: LocalPeer, task: Task) -> int:
 
 def list_charter_budgets(peer: LocalPeer) -> Iterator[Budget]:
     """Yield the budgets for all local agents and the reported usage of the user's remote tasks."""
-    for index, resource in enumerate(("tokens", "money")):
+    for resource in ("tokens", "money"):
         for budget in get_authorization(peer).policy.get_budgets(resource):
             since_ms = peer.clock.wall_ms() - budget.window_ms
             usage = peer.home[TaskStore].sum_usage(since_ms)
-            spent = (usage.tokens, usage.spent)[index] + sum_turn_usage(peer, since_ms)[index]
+            spent = usage.spent if resource == "money" else usage.tokens
             reason = f"the charter's budget of {resource} is exhausted"
             yield Budget(budget.amount - spent, reason, refills=True, resource=resource)
 

@@ -40,7 +40,6 @@ from peer.coding.tasks.policy.workers import accepts_tasks, describe_non_worker,
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import Task
-from peer.coding.tasks.storage.spending import SpendingStore
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.storage.sync import TaskSyncStore
 from peer.coding.tasks.transfer import checkpoints, publish, submissions
@@ -457,7 +456,7 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
         reserve_portion(peer, task)
     run_id = store.start_run(task, worker, "", find_epoch(peer, worker), now_ms)
     if is_pool_worker(worker):
-        peer.home[SpendingStore].mark_pool_run(run_id)
+        store.mark_pool_run(run_id)
     elif has_doubtful_predecessor(peer, task):  # The worker is not told who wrote those results.
         store.update(task.row_id, origin=replace(task.origin, no_lesson=True))
     peer.home[TaskSyncStore].subscribe(task.row_id, worker)

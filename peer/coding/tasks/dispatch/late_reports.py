@@ -49,7 +49,6 @@ from peer.coding.tasks.storage.rows import (
     Task,
     TaskAttempt,
 )
-from peer.coding.tasks.storage.spending import SpendingStore
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.storage.sync import TaskSyncStore
 from peer.coding.tasks.storage.transfers import (
@@ -170,7 +169,7 @@ def _claim_attempt(peer: LocalPeer, task: Task, worker: str, number: int) -> Tas
     if assignee:
         run_id = store.start_run(task, worker, "", find_epoch(peer, worker), now_ms)
         if is_pool_worker(worker):
-            peer.home[SpendingStore].mark_pool_run(run_id)
+            store.mark_pool_run(run_id)
         peer.home[TaskSyncStore].subscribe(task.row_id, worker)
     return task
 

@@ -3,32 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Literal
 
 from peer.coding.tasks.storage.events import EventStore
 from peer.coding.tasks.storage.results import TaskResultStore
 from peer.coding.tasks.storage.rows import (
-    MAX_USAGE,
     AgentRun,
     ResultMetadata,
-    RunUsage,
     Task,
     TaskAttempt,
     TaskNote,
     encode_column,
 )
-from peer.coding.tasks.wire.tasks import Lifecycle, Outcome
-from peer.home.storage.database import Store
+from peer.coding.tasks.wire.tasks import Outcome
+from peer.home.storage.usage import RUN_SUMS, RUN_TIME, RunUsage, UsageStore
 
 _IS_CURRENT = "row_id = ? AND attempt = ? AND state = 'running'"
 _SELECT_RUNS = (
     "SELECT row_id, task_row_id, attempt, engine, model, session_id, started_at, ended_at,"
-    " tokens, micro_usd, charge, reason, state, coalesce(requested_model, model) FROM agent_run"
+    " tokens, micro_usd, charge, reason, state, coalesce(requested_model, model) FROM run"
 )
-_SUMS = "coalesce(sum(tokens), 0), coalesce(sum(micro_usd), 0), coalesce(sum(charge), 0)"
 
 
-class TaskHistory(Store):
+class TaskHistory(UsageStore):
     """The tables that record what happened to tasks. Writes require a transaction."""
 
     def record_attempt(self, task: Task, attempt: TaskAttempt) -> None:
@@ -181,55 +177,20 @@ class TaskHistory(Store):
         """Delete the notes that a task's agent has not received."""
         self._db.write("DELETE FROM task_note WHERE task_row_id = ? AND delivered = 0", task.row_id)
 
-    def update_run(self, run_id: int, session_id: str | None, usage: RunUsage) -> None:
-        """Update a run's session id and its cumulative usage.
-
-        Args:
-            run_id: The run's row id.
-            session_id: The engine's session id, or None to keep the stored one.
-            usage: The run's totals.
-        """
-        self._db.write(
-            "UPDATE agent_run SET session_id = coalesce(?, session_id), tokens = ?, micro_usd ="
-            " ?, charge = ? WHERE row_id = ?",
-            session_id,
-            *(min(amount, MAX_USAGE) for amount in usage),
-            run_id,
-        )
-
-    def mark_run_free(self, run_id: int) -> None:
-        """Record that a run's cost of zero was reported, and is not merely unknown."""
-        self._db.write("UPDATE agent_run SET is_free = 1 WHERE row_id = ?", run_id)
-
-    def set_run_model(self, run_id: int, model: str) -> None:
-        """Record the model that a run's engine, or its remote worker, has reported."""
-        sql = "UPDATE agent_run SET requested_model = coalesce(requested_model, model), model = ?"
-        self._db.write(f"{sql} WHERE row_id = ?", model, run_id)
-
-    def set_run_state(self, run_id: int, state: Lifecycle | Literal["held"]) -> None:
-        """Record an agent run's latest lifecycle state."""
-        self._db.write("UPDATE agent_run SET state = ? WHERE row_id = ?", state, run_id)
-
     def end_run(self, run_id: int, reason: str, ended_at: int | None) -> None:
-        """Record the end of an agent run.
-
-        Args:
-            run_id: The run's row id.
-            reason: The reason for a failure, or "" if it ended normally.
-            ended_at: The end time, or None if it was interrupted and can be resumed.
-        """
-        self._db.write(
-            "UPDATE agent_run SET ended_at = ?, reason = ? WHERE row_id = ?",
-            ended_at,
-            reason,
-            run_id,
+        """Record the end of a run, and have the submitter of its task told."""
+        super().end_run(run_id, reason, ended_at)
+        self.republish_usage(
+            self._db.read_int("SELECT task_row_id FROM run WHERE row_id = ?", run_id)
         )
-        for row in self._db.read("SELECT task_row_id FROM agent_run WHERE row_id = ?", run_id):
-            self.republish_usage(row[0])
+
+    def mark_pool_run(self, run_id: int) -> None:
+        """Count a pool worker's run as local usage, which outlasts that worker's heartbeat."""
+        self._change_runs("is_pool_run = 1 WHERE row_id = ?", run_id)
 
     def forget_sessions(self, task: Task) -> None:
         """Have a task's next agent start a new session."""
-        self._db.write("UPDATE agent_run SET session_id = NULL WHERE task_row_id = ?", task.row_id)
+        self._db.write("UPDATE run SET session_id = NULL WHERE task_row_id = ?", task.row_id)
 
     def republish_usage(self, row_id: int) -> None:
         """Have the records sent again that show the usage of a task to its submitter."""
@@ -247,25 +208,15 @@ class TaskHistory(Store):
         rows = self._db.read(sql, task.row_id)
         return [AgentRun(*row) for row in rows]
 
-    def sum_usage(self, since_ms: int) -> RunUsage:
-        """Return the usage of the runs that started since a time.
-
-        Like the other totals, it leaves out the attempts that this peer only coordinated.
-        """
-        rows = self._db.read_cached(
-            f"SELECT {_SUMS} FROM agent_run WHERE started_at >= ? AND is_own", since_ms
-        )
-        return RunUsage(*rows[0])
-
     def sum_daily_cost(self, since_ms: int, until_ms: int, repository: str) -> int:
         """Return the micro-USD that a repository's daily budget paid in a period.
 
         A run counts in full if it started or ended in the period, on whichever peer it ran.
         """
         rows = self._db.read(
-            "SELECT coalesce(sum(micro_usd + charge), 0) FROM agent_run"
-            " JOIN task ON task.row_id = agent_run.task_row_id"
-            " WHERE (started_at >= ?1 OR ended_at >= ?1) AND started_at <= ?2"
+            "SELECT coalesce(sum(micro_usd + charge), 0) FROM run"
+            " JOIN task ON task.row_id = run.task_row_id"
+            f" WHERE {RUN_TIME} >= ?1 AND started_at <= ?2"
             " AND task.submitter = '' AND json_extract(origin, '$.forge.repository') = ?3"
             " AND json_extract(origin, '$.forge.daily_budget')",
             since_ms,
@@ -273,18 +224,6 @@ class TaskHistory(Store):
             repository,
         )
         return int(rows[0][0])
-
-    def sum_agent_cost(self, agent: str, since_ms: int) -> RunUsage:
-        """Return the usage of the runs of an agent's tasks that were active since a time."""
-        rows = self._db.read(
-            f"SELECT {_SUMS} FROM agent_run"
-            " JOIN task ON task.row_id = agent_run.task_row_id"
-            " WHERE (started_at > ?1 OR ended_at > ?1) AND NOT is_free"
-            " AND json_extract(origin, '$.turn_agent') = ?2",
-            since_ms,
-            agent,
-        )
-        return RunUsage(*rows[0])
 
     def sum_task_usage(self, task: Task) -> RunUsage:
         """Return the usage of a task and its subtasks."""
@@ -301,8 +240,8 @@ class TaskHistory(Store):
         rows = self._db.read_cached(
             "WITH RECURSIVE tree (row_id, id) AS (SELECT row_id, id FROM task WHERE row_id = ?1"
             " UNION SELECT task.row_id, task.id FROM task JOIN tree ON task.cause = tree.id"
-            f" WHERE {subtasks}) SELECT {_SUMS}"
-            f" FROM agent_run WHERE task_row_id IN (SELECT row_id FROM tree) AND {runs}",
+            f" WHERE {subtasks}) SELECT {RUN_SUMS}"
+            f" FROM run WHERE task_row_id IN (SELECT row_id FROM tree) AND {runs}",
             task.row_id,
         )
         return RunUsage(*rows[0])

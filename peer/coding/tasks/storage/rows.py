@@ -35,7 +35,6 @@ AGENT_HOLD = "it waits for its agent: "  # The start of the reason of a task tha
 UNASSIGNED: Final = ""
 
 HELD: Final = "held"  # The state of a run whose worker waits for a steward's approval.
-MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
 
 
 @record(kw_only=True)
@@ -482,19 +481,6 @@ class AgentRun(NamedTuple):
     reason: str
     state: Lifecycle | Literal["held"]
     requested_model: str
-
-
-class RunUsage(NamedTuple):
-    """The usage of one or more runs; see `AgentRun`."""
-
-    tokens: int
-    micro_usd: int
-    charge: int = 0
-
-    @property
-    def spent(self) -> int:
-        """The part of a budget that they have used up, in millionths of a dollar."""
-        return self.micro_usd + self.charge
 
 
 def get_run_engine(run: AgentRun) -> Candidate | None:

@@ -56,9 +56,9 @@ _CHANGES_LOCALLY = "(coordinator = '' OR assignee IS NULL)"
 _FINISHED = "(state = 'done' OR state = 'failed' OR state = 'cancelled')"
 _HAS_LABEL = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
 _HELD_BY_ASSIGNEE = (
-    "state = 'running' AND EXISTS (SELECT 1 FROM agent_run"
-    " WHERE agent_run.task_row_id = task.row_id AND agent_run.attempt = task.attempt"
-    f" AND agent_run.state = '{HELD}')"
+    "state = 'running' AND EXISTS (SELECT 1 FROM run"
+    " WHERE run.task_row_id = task.row_id AND run.attempt = task.attempt"
+    f" AND run.state = '{HELD}')"
 )
 _RETRY_CHANGES: TaskChanges = {
     "finished_day": None,
@@ -737,21 +737,19 @@ class TaskStore(TaskHistory):
         public = [each for each in ancestry if not each.options.private]
         named = public or ancestry
         queues = (MergeQueueStore(self._db).find_submitted_state(each.code.queue) for each in named)
-        return self._db.insert(
-            "INSERT INTO agent_run (task_row_id, attempt, engine, model, session_id, started_at,"
-            " is_own, project, labels, is_private, submitter)"
-            " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-            task.row_id,
-            task.attempt,
+        return self.add_run(
             engine,
             model,
-            session_id,
             now_ms,
-            not (task.is_foreign and "@" in engine),
-            next((queue.project or "" for queue in queues if queue), ""),
-            " ".join(named[0].options.labels),
-            not public,
-            owner.submitter,
+            task_row_id=task.row_id,
+            attempt=task.attempt,
+            session_id=session_id,
+            is_own=not (task.is_foreign and "@" in engine),
+            agent=task.origin.turn_agent,
+            project=next((queue.project or "" for queue in queues if queue), ""),
+            labels=" ".join(named[0].options.labels),
+            is_private=not public,
+            submitter=owner.submitter,
         )
 
     def list_funded(self, task: Task) -> list[Task]:
@@ -828,7 +826,7 @@ class TaskStore(TaskHistory):
             "DELETE FROM lesson WHERE task_row_id = ?",
             "DELETE FROM task_subscriber WHERE task_row_id = ?",
             # A new task may get the same row id.
-            "UPDATE agent_run SET task_row_id = 0 WHERE task_row_id = ?",
+            "UPDATE run SET task_row_id = 0 WHERE task_row_id = ?",
             "DELETE FROM task WHERE row_id = ?",
         ):
             self._db.write_many(sql, row_ids)

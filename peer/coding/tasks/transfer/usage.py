@@ -10,11 +10,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.coding.tasks.lifecycle.updates import format_shared_engine
-from peer.coding.tasks.storage.rows import MAX_USAGE, AgentRun, RunUsage, Task
+from peer.coding.tasks.storage.rows import AgentRun, Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord
 from peer.engines.selection.candidate import Candidate
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.usage import MAX_USAGE, RunUsage
 
 
 def list_usage_records(peer: LocalPeer, task: Task) -> tuple[UsageRecord, ...]:

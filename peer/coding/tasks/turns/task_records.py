@@ -1,4 +1,4 @@
-"""Read the ends and the costs of an agent's tasks from the database of its host.
+"""Read the ends of an agent's tasks from the database of its host.
 
 `peer.coding.tasks.turns.tasks` adds these tasks, each with a cause in the agent's own database.
 An agent without such a cause never opens its host's database here. Every tick of an agent imports
@@ -22,7 +22,6 @@ from peer.home.agent_facts import (
     is_agent_home,
     list_agent_folders,
 )
-from peer.home.clock import read_horizon_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, open_home_in
 from peer.home.text import Row
@@ -117,14 +116,3 @@ def select_registries(host: LocalPeer, tasks: Iterable[Task]) -> tuple[str, ...]
         if config is None or config.has_sandbox:
             registries = tuple(each for each in registries if config and each in config.packages)
     return registries
-
-
-def compute_task_cost(agent: LocalPeer, since_ms: int) -> tuple[int, int]:
-    """Return what an agent's tasks and their subtasks have cost since a time, in micro-USD."""
-    host_folder = find_host_folder(agent.folder)
-    if host_folder is None:
-        return 0, 0
-    with closing(open_home_in(host_folder)) as host_home:
-        usage = host_home[TaskStore].sum_agent_cost(agent.name, since_ms)
-        future = host_home[TaskStore].sum_agent_cost(agent.name, read_horizon_ms(agent.clock))
-    return usage.micro_usd - future.micro_usd, usage.charge - future.charge

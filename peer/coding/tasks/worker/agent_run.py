@@ -22,7 +22,7 @@ from peer.coding.tasks.git.message_text import MAX_MESSAGE_BYTES
 from peer.coding.tasks.learning import feedback
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.policy.permissions import get_access_level
-from peer.coding.tasks.storage.rows import ResultMetadata, RunUsage, Task, TaskNote
+from peer.coding.tasks.storage.rows import ResultMetadata, Task, TaskNote
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.task_paths import AGENT_STATE
 from peer.coding.tasks.task_secrets import select_mask
@@ -53,6 +53,7 @@ from peer.engines.supervisor import EngineSupervisor, RunState, Session, Timeout
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import TaskProcess, locate_group_records
 from peer.home.processes.departure import is_departing
+from peer.home.storage.usage import RunUsage
 from peer.home.text import one_line
 from peer.home.version import PEER_COMMAND
 from soma_protocol.errors import SomaError, UsageError

@@ -17,7 +17,7 @@ from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.policy import permissions
 from peer.coding.tasks.policy.blockers import find_work_blocker
 from peer.coding.tasks.storage.options import TaskOptions
-from peer.coding.tasks.storage.rows import RunUsage, Task
+from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission import commands, submit
 from peer.coding.tasks.wire.tasks import AGENT
@@ -27,6 +27,7 @@ from peer.coding.tasks.worker.attempt import Attempt
 from peer.engines.selection import rate_limits
 from peer.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.usage import RunUsage
 from tests.coding.code.simulation import merge_queue
 from tests.coding.code.simulation.state import ENGINE, ScriptedAgent, TaskLedger, WorkerProcess
 from tests.simulation.simulator.faults.machines import make_kill_action

@@ -8,6 +8,7 @@ from peer.service.migration.steps.from_0_7.mail_rules import add_deliveries, rep
 from peer.service.migration.steps.from_0_7.notices import record_notices
 from peer.service.migration.steps.from_0_7.origins import add_origins
 from peer.service.migration.steps.from_0_7.private_insights import mark_private_input
+from peer.service.migration.steps.from_0_7.runs import merge_runs
 from peer.service.migration.steps.from_0_7.searches import note_lost_searches
 
 PHASES = (
@@ -19,4 +20,5 @@ PHASES = (
     report_mail_rules,
     bind_names,
     list_dependencies,
+    merge_runs,
 )
