@@ -206,7 +206,7 @@ def format_time(time_ms: int) -> str:
 def describe_wait(wait: Wait) -> str:
     """Return the phrase of a wait, with as much of its subject's id as a command needs."""
     name = wait.id if wait.kind in ("approval", "reminder") else wait.id[:8]
-    is_named = wait.kind == "request" and wait.text.endswith(name)
+    is_named = wait.kind in ("request", "task") and wait.text.endswith(name)
     return f"{wait.text} ({name})" if name and not is_named else wait.text
 
 
@@ -283,8 +283,8 @@ def summarize_assignment(viewer: LocalPeer, assignment: Assignment) -> RequestSu
     reason, since = assignment.reason, format_time(assignment.updated_at)
     waits: tuple[Wait, ...] = ()
     if assignment.state == "blocked":
-        reason, ids = "", assignment.awaited_ids
-        waits = tuple(Wait("request", each, since, f"request {each[:8]}") for each in ids)
+        reason, awaited = "", [each for each in assignment.after if each.state != "answered"]
+        waits = tuple(Wait(each.kind, each.id, since, each.name) for each in awaited)
     elif assignment.state == "assigned" and get_authorization(viewer).get_host(name):
         state, reason = "queued", reason or f"it has gone to {name}, which has not finished it"
     elif assignment.state == "assigned":

@@ -6,8 +6,14 @@ from contextlib import suppress
 
 from peer.coding.forge.schedule import is_poll_due
 from peer.coding.pools.state_keys import POOL_CLEANUP_STAMP
-from peer.coding.tasks.state_keys import CAPACITY, LATE_REPORT, UNREPORTED_WORK
-from peer.coding.tasks.storage.statistics import has_any_task, has_task_work, list_task_roles
+from peer.coding.tasks.state_keys import CAPACITY, LATE_REPORT, UNREPORTED_WORK, WATCHED_TASKS
+from peer.coding.tasks.storage.statistics import (
+    has_any_task,
+    has_task_work,
+    has_wait_news,
+    list_task_roles,
+    summarize_watched_tasks,
+)
 from peer.coding.tasks.storage.worker_files import list_open_workspaces
 from peer.engines.settings import WORK
 from peer.engines.state_keys import ENGINES_STAMP
@@ -105,6 +111,26 @@ def _start_worker(tick: Tick) -> None:
         from peer.service.scheduling.demand import update_service_demand
 
         update_service_demand(peer)
+
+
+def _notice_ends(tick: Tick) -> None:
+    """Let this tick report on the watched tasks if one has changed, or may be merged by hand."""
+    home = tick.peer.home
+    stamp, awaits_user = summarize_watched_tasks(home.db)
+    if awaits_user:
+        from peer.coding.code.results import refresh_results
+
+        refresh_results(tick.peer, may_move=False)
+    if awaits_user or stamp != (home.state.get(WATCHED_TASKS) or ""):
+        with home.transaction(durable=False):
+            home.state.put(WATCHED_TASKS, stamp)
+            home.state.delete(state_keys.ASSIGNMENT_INPUTS)
+
+
+def _update_waiting_tasks(tick: Tick) -> None:
+    from peer.coding.tasks.submission.awaited import update_waiting_tasks
+
+    update_waiting_tasks(tick.peer)
 
 
 def _prepare_for_hooks(tick: Tick) -> None:
@@ -205,6 +231,7 @@ SENDING = (
         acts=False,
     ),
     Job("tasks", _sync_tasks, lambda tick: not is_agent_home(tick.peer.home), acts=False),
+    Job("watched tasks", _notice_ends, lambda tick: has_any_task(tick.peer.home.db), acts=False),
     Job("former workers", _remove_departed_workers, _has_known_pools, acts=False, in_pools=False),
 )
 RETENTION = (
@@ -213,6 +240,7 @@ RETENTION = (
     Job("old pull requests", _prune_pull_requests, _has_pull_requests),
 )
 WRITTEN = (
+    Job("waiting tasks", _update_waiting_tasks, lambda tick: has_wait_news(tick.peer.home.db)),
     Job("search index", _prepare_for_hooks, acts=False),
     Job("wake problems", _update_wake_problems, _may_withhold_wakes, acts=False),
 )

@@ -36,7 +36,7 @@ from peer.trust.policy import Action, build_classifier, find_allowed_ids
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, RuleError, SecretError
 from soma_protocol.governance.effective import STRICTNESS
-from soma_protocol.messages import Answer, Completion, Item, Note, Source
+from soma_protocol.messages import Answer, Attachment, Completion, Item, ItemHead, Note, Source
 from soma_protocol.records import replace
 
 Reply = tuple[str, StoredMessage]  # The id of a request, and one message of its answer.
@@ -93,18 +93,28 @@ def list_received_answer(peer: LocalPeer, question: StoredMessage) -> list[Store
     return replies if is_whole else []
 
 
-def _describe_source(peer: LocalPeer, request_id: str, reply: StoredMessage) -> Source:
-    """Return the source of a reply, which its author may itself have passed on."""
+def describe_source(peer: LocalPeer, request_id: str, reply: StoredMessage) -> Source:
+    """Return the source of a reply, which its author may itself have passed on.
+
+    Only the owner's machines are believed about another author, as they name for a task's result.
+    """
     signers = peer.home.messages.list_signers(reply.id)
-    key = signers[0].key if signers else peer.identity.key
+    key = signers[0].key if signers and not reply.is_internal else peer.identity.key
     if (source := get_source(reply)) and source.author == reply.author:
         return replace(source, request=request_id, key=key)
+    if source and build_classifier(peer).is_owner(reply.author):
+        return replace(source, request=request_id)
     head = load_readable_head(reply)
     assert head is not None
+    return copy_marks(head, request_id, reply.id, key)
+
+
+def copy_marks(head: ItemHead, request_id: str, item_id: str, key: str) -> Source:
+    """Return the source of an item of a request or a task, given its head and its signer's key."""
     return Source(
         request=request_id,
-        id=reply.id,
-        author=reply.author,
+        id=item_id,
+        author=head.author,
         key=key,
         at=head.at,
         from_person=head.from_person,
@@ -120,8 +130,9 @@ def _decide(peer: LocalPeer, reply: StoredMessage, address: str) -> PolicyDecisi
     decisions = [evaluate_policy(peer, Note.kind, address)]
     if peer.short_name(address) not in get_authorization(peer).mailboxes:
         kind = Answer.kind if get_source(reply) else reply.kind
-        verdict = get_policy_for(peer, reply.author).evaluate("send", kind).verdict
-        rule = f"the charter restricts each {kind} of {peer.short_name(reply.author)}"
+        author = describe_source(peer, reply.thread, reply).author
+        verdict = get_policy_for(peer, author).evaluate("send", kind).verdict
+        rule = f"the charter restricts each {kind} of {peer.short_name(author)}"
         decisions.append(PolicyDecision(verdict, "send", kind, rule))
     return max(decisions, key=lambda each: STRICTNESS.index(each.verdict))
 
@@ -133,8 +144,8 @@ def explain_refusal(peer: LocalPeer, replies: Sequence[Reply], address: str) -> 
         subject = f"the answer to request {request_id[:8]}"
         if not classifier.allows(Action.WAKE, address):
             return f"{name} is not trusted, so it may not read {subject}"
-        is_private = _describe_source(peer, request_id, reply).private_data
-        if is_private and not classifier.belongs_to_user_of(address, reply.author):
+        source = describe_source(peer, request_id, reply)
+        if source.private_data and not classifier.belongs_to_user_of(address, source.author):
             return f"{subject} may have private data, and {name} belongs to another person"
         if _decide(peer, reply, address).verdict == "forbidden":
             return f"the charter forbids sending {subject} to {name}"
@@ -179,11 +190,16 @@ def pass_on(peer: LocalPeer, replies: Sequence[Reply], address: str, thread: str
 
 
 def _compose_note(peer: LocalPeer, reply: Reply, thread: str, count: int) -> Item:
-    source = replace(_describe_source(peer, *reply), count=count)
-    message = reply[1]
-    head = load_readable_head(message)
+    source = replace(describe_source(peer, *reply), count=count)
+    head = load_readable_head(reply[1])
     assert head is not None
-    text, files = remove_heading(message), tuple(head.attachments)
+    return compose_note(peer, source, remove_heading(reply[1]), tuple(head.attachments), thread)
+
+
+def compose_note(
+    peer: LocalPeer, source: Source, text: str, files: tuple[Attachment, ...], thread: str
+) -> Item:
+    """Return the note that passes on a text and its stored files. A long text becomes a file."""
     if (cut := fit_text(text)) != text:
         files += store_attachments(peer, [AttachmentSource("answer.txt", lambda: [text.encode()])])
     note = Note(text=f"{format_heading(peer, source)}\n{cut}", source=source)

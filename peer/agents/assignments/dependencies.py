@@ -1,9 +1,9 @@
-"""Decide how the requests stand for which a question waits (ASSIGN-5).
+"""Decide how the requests and tasks stand for which other work waits (ASSIGN-5).
 
-Only a request's agent knows when it has ended, so the requester asks that one for reports. It
-judges by its own mail a question that it has put to people or to the whole team, and one that was
-answered before its agent fell silent. A verdict is not final: a retry, a late answer or the
-requester's own reply lets the question wait again. All functions that write require a transaction.
+Only their holder knows when they have ended, so the requester asks that one for reports. It judges
+by its own mail a question that it has put to people or to the whole team, and one that was answered
+before its agent fell silent. A verdict is not final: a retry, a late answer or a reply lets the
+work wait again. All functions that write require a transaction.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.agents.assignments.answers import Reply, list_received_answer
-from peer.agents.assignments.listings import queue_automatic
+from peer.agents.assignments.reports import request_reports
 from peer.agents.teammates import routing
 from peer.agents.turns.causes import MESSAGE_KINDS, is_cancelled_question, is_context
 from peer.agents.turns.outcomes import explain_absence, is_asking_agent, is_recalled
@@ -43,16 +43,18 @@ _UNDELIVERED = ("dropped", "expired")
 def explain_failure(assignment: Assignment) -> str:
     """Return why the dependencies of an assignment have made it fail, or ""."""
     failed = (each for each in assignment.after if each.state in FAILURES)
-    return next((f"request {each.id[:8]} {FAILURES[each.state]}" for each in failed), "")
+    return next((f"{each.name} {FAILURES[each.state]}" for each in failed), "")
 
 
 def explain_wait(peer: LocalPeer, assignment: Assignment) -> str:
     """Return what a blocked assignment waits for. An answer may be here before its report is."""
     awaited = [each for each in assignment.after if each.state != ANSWERED]
     if unanswered := [each for each in awaited if not _is_unconfirmed(peer, each)]:
-        names = " and ".join(f"request {each.id[:8]}" for each in unanswered)
-        return f"it waits for the answer to {names}"
-    names = " and ".join(f"request {each.id[:8]}" for each in awaited)
+        names = " and ".join(each.name for each in unanswered)
+        if all(each.kind == "request" for each in unanswered):
+            return f"it waits for the answer to {names}"
+        return f"it waits for {names}; a task counts once it is merged, or done without commits"
+    names = " and ".join(each.name for each in awaited)
     agents = " and ".join(dict.fromkeys(peer.short_name(each.agent) for each in awaited))
     verb = "are" if awaited[1:] else "is"
     return f"{names} {verb} answered, and it waits only for {agents} to confirm that"
@@ -68,8 +70,18 @@ def _is_unconfirmed(peer: LocalPeer, dependency: Dependency) -> bool:
 
 def follow_dependencies(peer: LocalPeer, assignment: Assignment) -> Assignment:
     """Return an assignment with the present states of its dependencies, and ask for reports."""
-    after = tuple(_follow(peer, assignment, each) for each in assignment.after)
+    after = tuple(
+        _follow(peer, assignment, each) if each.kind == "request" else _follow_holder(peer, each)
+        for each in assignment.after
+    )
     return assignment._replace(after=after)
+
+
+def _follow_holder(peer: LocalPeer, dependency: Dependency) -> Dependency:
+    """Follow work that has no question, so that only its holder's reports count."""
+    is_absent = not dependency.report and has_left(peer, dependency.agent)
+    state = "absent" if is_absent else dependency.report
+    return _check_answer(peer, _await_report(peer, dependency._replace(state=state)))
 
 
 def _follow(peer: LocalPeer, waiting: Assignment, dependency: Dependency) -> Dependency:
@@ -167,11 +179,11 @@ def _is_given_up(peer: LocalPeer, dependency: Dependency) -> bool:
 
 
 def _await_report(peer: LocalPeer, dependency: Dependency) -> Dependency:
-    """Ask the agent for reports, and again in each new epoch, in which it may have forgotten."""
+    """Ask the holder for reports, and again in each new epoch, in which it may have forgotten."""
     watched = f"{dependency.agent} {find_epoch(peer, dependency.agent) or ''}"
     if watched == dependency.watched or dependency.state in (ANSWERED, "cancelled", "absent"):
         return dependency
-    queue_automatic(peer, dependency.agent, Signal(request=dependency.id, step="await"))
+    request_reports(peer, dependency.agent, Signal(request=dependency.id, step="await"))
     return dependency._replace(watched=watched)
 
 

@@ -1,8 +1,9 @@
 """Tell a requester when a request has ended, and give back one that is untouched (ASSIGN-3).
 
-A peer that waits for a request asks once, with the signal `watch` or `recall`, or with `await` if
-it needs the answer. The agent stores that, and sends each report as soon as it can. All functions
-that write require a transaction.
+A peer that waits for a request or a task asks once, with the signal `watch` or `recall`, or with
+`await` if it needs the answer. The holder stores that, and queues each report in the transaction
+that records it as sent. `results` chooses the reports on a machine's tasks. All functions that
+write require a transaction.
 """
 
 from __future__ import annotations
@@ -33,6 +34,15 @@ _FINAL_STATES: dict[str, SignalStep] = {
 }
 _RETRIABLE = ("failed", "unanswered")
 _NEEDS_ANSWER = " answer"  # The end of the key of a peer that has sent `await`.
+_ANSWERED_AT = "answered "  # A watcher's value after an answer, followed by the number of turns.
+
+
+def request_reports(peer: LocalPeer, holder: str, signal: Signal) -> None:
+    """Ask the peer with a full address for reports. That may be the local peer itself."""
+    if holder == peer.address:
+        store_watcher(peer, holder, signal)
+    else:
+        queue_automatic(peer, holder, signal)
 
 
 def store_watcher(agent: LocalPeer, address: str, signal: Signal) -> None:
@@ -51,17 +61,27 @@ def send_reports(agent: LocalPeer) -> None:
         key = state_keys.WATCHER[suffix]
         last_step = agent.home.state.get(key) or ""
         request = agent.home[TurnStore].find_request(request_id)
-        is_pruned = request is None and last_step == "unanswered"
+        is_answered = last_step.startswith(_ANSWERED_AT)
+        is_pruned = request is None and (is_answered or last_step == "unanswered")
         if is_pruned or not get_authorization(agent).admits(address):
             agent.home.state.delete(key)
             continue
-        report = Signal(request=request_id, step="watch")
+        report = Signal(request=request_id, step="retried")
+        answered = f"{_ANSWERED_AT}{len(agent.home[TurnStore].list_request_turns(request_id))}"
+        if is_answered:
+            if (last_step, load_state(agent, request_id)) == (answered, "done"):
+                continue
+            queue_automatic(agent, address, report)
+            agent.home.state.put(key, last_step := "retried")
         step = _choose_report(agent, request, request_id, address, last_step)
         if request and needs_answer and step == "done":
             report, step = _report_answer(agent, request, report, address)
         if step and step != last_step:
             queue_automatic(agent, address, replace(report, step=step))
             agent.home.state.put(key, step if step in (*_RETRIABLE, "retried") else None)
+            # A user can reopen the request from another machine, which this one would not notice.
+            if step == "answered" and not build_classifier(agent).is_agent(address):
+                agent.home.state.put(key, answered)
 
 
 def _choose_report(

@@ -63,7 +63,7 @@ _LISTED_FIELDS = ("state", "assignee", "reason")
 def advance_assignments(peer: LocalPeer) -> None:
     """Take every step that has become possible for the local peer's open assignments."""
     store = peer.home[AssignmentStore]
-    own = [entry for entry in store.list_unsettled() if entry.requester == peer.address]
+    own = [entry for entry in store.list_unsettled() if entry.requester in (peer.address, "")]
     for assignment in sorted(own, key=lambda entry: entry.priority):
         advance(peer, assignment.id)
     # A dependent may have come before its dependency, and a failure spreads in the order of age.
@@ -78,12 +78,24 @@ def advance(peer: LocalPeer, request_id: str) -> None:
     stored = peer.home[AssignmentStore].find(request_id)
     if stored is None or stored.state in ("done", "cancelled"):
         return
-    if _is_abandoned(peer, stored):
+    if not stored.requester:
+        _advance_wait(peer, stored)
+    elif _is_abandoned(peer, stored):
         withdraw(peer, request_id)
     elif not stored.is_finished:
         save(peer, stored, stored)
     elif not stored.assignee and dependencies.explain_failure(stored):
         save(peer, stored, _follow_retries(peer, stored))
+
+
+def _advance_wait(peer: LocalPeer, stored: Assignment) -> None:
+    """Let a task's wait be `blocked`, `failed` or `queued`. The task's scheduler does the rest."""
+    changed = _await_dependencies(peer, stored._replace(state="blocked"))
+    now_ms = peer.clock.wall_ms()
+    if changed.state == "failed" and now_ms - stored.updated_at > KEPT_DAYS * DAY_MS:
+        changed = changed._replace(state="cancelled")
+    if changed != stored:
+        peer.home[AssignmentStore].save(changed._replace(updated_at=now_ms))
 
 
 def _follow_retries(peer: LocalPeer, assignment: Assignment) -> Assignment:
@@ -300,14 +312,20 @@ def apply_report(peer: LocalPeer, author: str, report: Signal) -> None:
     store = peer.home[AssignmentStore]
     for stored in store.list_unsettled():
         is_named = report.request in (stored.id, *(each.id for each in stored.after))
-        if not is_named or stored.requester != peer.address or _is_abandoned(peer, stored):
+        if (
+            not is_named
+            or stored.requester not in (peer.address, "")
+            or _is_abandoned(peer, stored)
+        ):
             continue
         if (stored.id, stored.assignee) == (report.request, author):
             save(peer, stored, _follow_report(peer, stored, report.step))
         elif not stored.assignee and (
-            stored.state == "blocked" or dependencies.explain_failure(stored)
+            not stored.is_finished or dependencies.explain_failure(stored)
         ):
-            store.save(dependencies.apply_report(stored, author, report))
+            changed = dependencies.apply_report(stored, author, report)
+            is_reopened = report.step == "retried" and changed != stored and not stored.is_finished
+            store.save(changed._replace(state="blocked") if is_reopened else changed)
             advance(peer, stored.id)
 
 
@@ -371,7 +389,7 @@ def control_assignment(peer: LocalPeer, request_id: str, action: str) -> Control
         text = f"{name} is done" if stored.state == "done" else f"{name} has not failed"
     elif stored.assignee:
         text = f"{assignee} may have begun {name}; check that, cancel it and send a new one"
-    elif any(each.state == "cancelled" for each in stored.after):
+    elif any((each.kind, each.state) == ("request", "cancelled") for each in stored.after):
         text = f"{name} comes after a request that was cancelled; send a new one"
     elif (retried := _retry(peer, stored)).state == "failed":
         text = f"{name} has failed again: {retried.reason}"
@@ -400,7 +418,7 @@ def _retry(peer: LocalPeer, stored: Assignment) -> Assignment:
     """Start again with a failed assignment of the local peer that has no assignee."""
     changed = stored._replace(state="queued", reason="", watched="", epoch=peer.home.state.epoch)
     if stored.after:
-        after = tuple(Dependency(each.id, each.agent) for each in stored.after)
+        after = tuple(Dependency(each.id, each.agent, kind=each.kind) for each in stored.after)
         changed = changed._replace(state="blocked", after=after)
     changed = save(peer, stored, changed)
     # It may still fail, so a finished parent waits again only once the question is assigned.

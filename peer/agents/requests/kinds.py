@@ -8,11 +8,16 @@ the core carries its listings, reads and orders between machines.
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from peer.agents.request_summaries import KindName, Need, RequestSummary, Wait, format_time
 from peer.agents.turns.states import RequestState
 from peer.home.local_peer import LocalPeer
+
+if TYPE_CHECKING:
+    from peer.bus.mail.attachments import AttachmentSource
+    from soma_protocol.messages import Source
 
 __all__ = [
     "Board",
@@ -22,6 +27,7 @@ __all__ = [
     "Selection",
     "Wait",
     "WorkKind",
+    "WorkResult",
     "format_time",
 ]
 
@@ -51,6 +57,27 @@ class Board(NamedTuple):
         return [each for each in self.requests if each.is_from_person and each.sender == name]
 
 
+class WorkResult(NamedTuple):
+    """The end of a machine's work, for the work and the agent that wait for it.
+
+    Attributes:
+        state: `unmerged` is a result that the user has yet to merge or accept. Only `done` has the
+            fields after `agent`.
+        agent: The name of the agent that has started it, or "".
+        authors: Its author, and all others who have influenced it. It is withheld without any.
+        is_merged: Whether it has commits.
+        is_final: Whether the user can no longer reject it.
+    """
+
+    state: Literal["open", "unmerged", "done", "failed", "cancelled"]
+    agent: str
+    text: str = ""
+    files: Sequence[AttachmentSource] = ()
+    authors: Sequence[Source] = ()
+    is_merged: bool = False
+    is_final: bool = False
+
+
 class WorkKind:
     """One kind of work. The argument `viewer` is the user's peer on this machine, or an agent."""
 
@@ -63,6 +90,10 @@ class WorkKind:
     def read(self, viewer: LocalPeer, id: str, part: str) -> object:
         """Return the `show`, `log`, `diff` or `result` of the work with a full id."""
         raise NotImplementedError
+
+    def read_result(self, machine: LocalPeer, id: str) -> WorkResult | None:
+        """Return the end of the work with a full id, or None if the machine itself lacks it."""
+        return None
 
     def order(self, viewer: LocalPeer, id: str, action: str, text: str = "") -> object:
         """Apply `cancel`, `retry`, `tell`, `answer` or `reject` to the work with a full id."""

@@ -10,6 +10,7 @@ from peer.agents.assignments.steps import (
     confirm_claim,
     control_assignment,
 )
+from peer.agents.requests import results
 from peer.agents.runner.control import receive_control
 from peer.agents.turns.causes import collect_causes
 from peer.agents.turns.requesters import is_from_muted_member
@@ -20,7 +21,7 @@ from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.mail.messages import StoredMessage
-from peer.trust.policy import Action, find_allowed_ids, is_from_owner
+from peer.trust.policy import Action, build_classifier, find_allowed_ids, is_from_owner
 from soma_protocol.messages import Control, Item, Listing, Signal
 
 MAX_WATCHERS = 10_000
@@ -44,9 +45,10 @@ def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
         confirm_claim(peer, author, body.request)
     elif body.step not in _WATCHES:
         apply_report(peer, author, body)
+        results.apply_report(peer, author, body)
     elif len(peer.home.state.list_suffixes(state_keys.WATCHER)) >= MAX_WATCHERS:
         return f"message {item.id[:8]} is refused: too many requests are being watched"
-    elif is_agent_home(peer.home):
+    elif is_agent_home(peer.home) or build_classifier(peer).has_same_user(author):
         store_watcher(peer, author, body)
     return None
 
@@ -75,8 +77,12 @@ def receive_order(peer: LocalPeer, item: Item, audience: str) -> str | None:
 
 
 def follow_assignments(peer: LocalPeer) -> None:
-    """Advance the peer's assignments, and report on its requests. Requires a transaction."""
+    """Advance the peer's assignments, and report on its work. Requires a transaction."""
     advance_assignments(peer)
     if is_agent_home(peer.home):
         send_reports(peer)
+        results.watch_own_tasks(peer)
         collect_causes(peer)  # A request stops waiting for an assignment that has failed.
+    else:
+        for report in results.send_reports(peer):
+            apply_report(peer, peer.address, report)

@@ -1,4 +1,4 @@
-"""Submit a question for a squad, as an offer, or after other requests, and claim an offer."""
+"""Submit a question for a squad, as an offer, or after other work, and claim an offer."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from typing import Literal
 from peer.agents.assignments.answers import list_received_answer
 from peer.agents.assignments.listings import queue_automatic
 from peer.agents.assignments.steps import advance
-from peer.agents.requests.board import find_holder, find_request
+from peer.agents.requests.board import RequestSummary, find_holder, find_request
+from peer.agents.requests.signals import follow_assignments
 from peer.agents.turns.sight import load_callers_sight
 from peer.agents.turns.store import TurnStore
 from peer.bus.delivery.pending import send_messages
@@ -31,7 +32,7 @@ from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import JsonModel
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_squad_address
-from peer.trust.policy import Action, allows
+from peer.trust.policy import Action, allows, list_own_machines
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 from soma_protocol.messages import Question, Signal
@@ -47,7 +48,7 @@ def build_terms(
     Args:
         peer: The requester.
         names: The recipients, of which there must be one.
-        after: The start of the id of each request that must be answered first.
+        after: The start of the id of each request or task that it waits for.
         is_offer: Whether it goes to the first member that claims it.
 
     Raises:
@@ -70,17 +71,27 @@ def build_terms(
                 f"{names[0]} is not trusted, so it may not read the earlier answers",
                 "wait for them, and send what it needs yourself",
             )
-    if len({*after}) > limits.dependencies_max:
+    return Terms(target, find_dependencies(peer, after), is_offer)
+
+
+def find_dependencies(peer: LocalPeer, prefixes: Sequence[str]) -> tuple[Dependency, ...]:
+    """Return the requests and tasks that new work is to wait for, given the starts of their ids.
+
+    Raises:
+        NotFoundError: The caller can see no such work, or is an agent that has not started it.
+        UsageError: There are too many, or one cannot be awaited.
+        HumanNeededError: Only the user may pass on an answer.
+    """
+    if len({*prefixes}) > limits.dependencies_max:
         raise UsageError(
-            f"a question can wait for at most {limits.dependencies_max} requests",
+            f"work can wait for at most {limits.dependencies_max} requests",
             "let another question sum some of them up, and wait for that one",
         )
-    dependencies = dict.fromkeys(_find_dependency(peer, prefix) for prefix in after)
-    return Terms(target, tuple(dependencies), is_offer)
+    return tuple(dict.fromkeys(_find_dependency(peer, prefix) for prefix in prefixes))
 
 
 def _find_dependency(peer: LocalPeer, prefix: str) -> Dependency:
-    """Return a request that the caller may wait for, and whose answer it may pass on."""
+    """Return work that the caller may wait for, and whose answer it may pass on."""
     question, sight = None, load_callers_sight(peer) if is_agent_home(peer.home) else None
     with suppress(NotFoundError):
         question = find_message(peer, peer.home.messages.get(prefix).id)
@@ -89,10 +100,11 @@ def _find_dependency(peer: LocalPeer, prefix: str) -> Dependency:
         _refuse_ancestor(peer, question)
         is_chosen = question.audience == ALL or peer.home[AssignmentStore].find(question.id)
         dependency, name = Dependency(question.id), "" if is_chosen else question.recipient
+    elif (request := find_request(peer, prefix)).kind != "request":
+        return _await_holder(peer, request)
     elif is_agent_home(peer.home):
         raise NotFoundError(f"you have started no request {prefix}", "name a question of your own")
     else:
-        request = find_request(peer, prefix)
         if not get_authorization(peer).get_host(request.agent) or find_holder(peer, request):
             raise UsageError(
                 f"no agent has request {request.id[:8]} yet, and {request.sender} has sent it",
@@ -110,6 +122,36 @@ def _find_dependency(peer: LocalPeer, prefix: str) -> Dependency:
             f"{peer.short_name(name)} is not trusted, so its answer to request "
             f"{dependency.id[:8]} is not passed on",
             "wait for it, and send what is needed yourself",
+        )
+    return dependency
+
+
+def _await_holder(peer: LocalPeer, work: RequestSummary) -> Dependency:
+    """Return a task as a dependency, unless it may be waiting for the caller."""
+    dependency = Dependency(work.id, peer.full_address(work.holder), kind=work.kind)
+    if is_agent_home(peer.home):
+        store = peer.home[TurnStore]
+        cause, turn = store.find_cause(work.kind, work.id), store.get_running_turn()
+        if cause is None:
+            raise NotFoundError(f"you have not started {dependency.name}", "name your own work")
+        served = store.find_request(turn.request_id) if turn else None
+        if (
+            served
+            and served.parent_id
+            and cause.request_id != served.id
+            and cause.state == "awaited"
+        ):
+            raise UsageError(
+                f"{dependency.name} may be waiting for this request",
+                "name a task that has ended, or that you have added for this request",
+            )
+    elif peer.caller.task is not None:
+        raise UsageError("a task's question cannot wait for a task", "wait for that one, then ask")
+    elif work.holder not in (peer.name, *list_own_machines(peer)):
+        raise UsageError(f"{dependency.name} belongs to {work.holder}", "name a task of your own")
+    elif any(wait.kind == "reminder" for wait in work.waiting_for):
+        raise UsageError(
+            f"{dependency.name} is recurring, so it never ends", "name one of its runs"
         )
     return dependency
 
@@ -139,6 +181,8 @@ def dispatch(peer: LocalPeer, sent: Sent) -> Sent:
     with peer.home.transaction():
         for request_id in sent.ids:
             advance(peer, request_id)
+        if not is_agent_home(peer.home):
+            follow_assignments(peer)  # This machine reports on its own tasks at once.
     assignments = [*filter(None, map(peer.home[AssignmentStore].find, sent.ids))]
     for each in assignments:
         flush(

@@ -109,7 +109,12 @@ class RunningTurn:
         """The state of the folders that are granted to the agent."""
         from peer.agents.definition.paths import select_granted_folders
 
-        return select_granted_folders(self.host, self.peer.name, self.config)
+        granted = select_granted_folders(self.host, self.peer.name, self.config)
+        if self.config.repositories and self.config.engines and not self.config.is_unconfined:
+            from peer.agents.runner.repositories import add_repositories
+
+            add_repositories(self, granted)
+        return granted
 
     @cached_property
     def steps(self) -> StepReporter:

@@ -5,14 +5,14 @@ item's id does not depend on its recipient, so the request keeps its id with any
 `peer.agents.assignments.steps` has the rules.
 
 The table also has the assignments that other peers have listed here: their offers, and those of the
-user's other machines.
+user's other machines. A row without a requester is a task's wait; see `peer.agents.requests.waits`.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Literal
 
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.database import Store, make_placeholders
@@ -29,11 +29,11 @@ FINISHED_STATES = ("done", "failed", "cancelled")
 
 
 class Dependency(NamedTuple):
-    """A request whose answer a question needs; see `peer.agents.assignments.dependencies`.
+    """A request or a task that other work awaits; see `peer.agents.assignments.dependencies`.
 
     Attributes:
         id: Its full id.
-        agent: The full address of the agent that reports on it, or "" if none does.
+        agent: The full address of the holder that reports on it, or "" if none does.
         state: `answered`, the way in which it has ended otherwise, or "" while it is open.
         report: The agent's last report, or "".
         replies: The ids of the messages that have its answer.
@@ -48,6 +48,12 @@ class Dependency(NamedTuple):
     replies: tuple[str, ...] = ()
     watched: str = ""
     follow_up: str = ""
+    kind: Literal["request", "task"] = "request"
+
+    @property
+    def name(self) -> str:
+        """Its kind and the start of its id."""
+        return f"{self.kind} {self.id[:8]}"
 
 
 @record

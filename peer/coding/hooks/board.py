@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.agents.requests.kinds import Board, Selection, WorkKind
+from peer.agents.requests.kinds import Board, Selection, WorkKind, WorkResult
 from peer.agents.turns.store import TurnStore
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
@@ -19,6 +19,11 @@ class TaskKind(WorkKind):
         from peer.coding.tasks.views.board import list_board_rows
 
         return Board(list_board_rows(viewer, selection), [])
+
+    def read_result(self, machine: LocalPeer, id: str) -> WorkResult | None:
+        from peer.coding.tasks.views.harvest import read_result
+
+        return read_result(machine, id)
 
 
 def _may_have_tasks(viewer: LocalPeer) -> bool:

@@ -9,7 +9,12 @@ from pathlib import Path
 
 from peer.coding.forge.schedule import is_poll_due, is_watching
 from peer.coding.tasks.heartbeat.cadence import BUSY_TICK_INTERVAL_MS, is_ticking_often
-from peer.coding.tasks.storage.statistics import has_any_task, list_task_roles
+from peer.coding.tasks.state_keys import WATCHED_TASKS
+from peer.coding.tasks.storage.statistics import (
+    has_any_task,
+    list_task_roles,
+    summarize_watched_tasks,
+)
 from peer.coding.tasks.storage.worker_files import OPEN_ATTEMPTS, slot_lock_name
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder
@@ -24,6 +29,7 @@ from soma_protocol.errors import SomaError
 
 DEAD_WORKER_RETRY_MS = 5_000
 NEW_WORKER_RETRY_MS = 2_000
+_REPORT_INTERVAL_MS = 2_000
 _SESSION_TICK_INTERVAL_MS = 20_000  # For noticing a dead session, or a due notification.
 
 
@@ -49,6 +55,8 @@ class CodingServiceHooks(ServiceHooks):
         if elapsed_ms >= _SESSION_TICK_INTERVAL_MS and _has_session_news(peer, ticked_at):
             return "home"
         if elapsed_ms >= BUSY_TICK_INTERVAL_MS and (is_ticking_often(peer) or is_poll_due(peer)):
+            return "tasks"
+        if elapsed_ms >= _REPORT_INTERVAL_MS and _has_watched_news(peer):
             return "tasks"
         return "tasks" if elapsed_ms >= DEAD_WORKER_RETRY_MS and _has_dead_worker(peer) else ""
 
@@ -108,6 +116,13 @@ class CodingServiceHooks(ServiceHooks):
 
         names = glob.glob(f"{LOCK_PREFIX}*.lock", root_dir=folder)
         return any(lock.is_held(folder, name) for name in names)
+
+
+def _has_watched_news(peer: LocalPeer) -> bool:
+    """Return whether a task for which other work waits has changed since the last tick."""
+    if not has_any_task(peer.home.db):
+        return False
+    return summarize_watched_tasks(peer.home.db)[0] != (peer.home.state.get(WATCHED_TASKS) or "")
 
 
 def _has_dead_worker(peer: LocalPeer) -> bool:

@@ -42,14 +42,6 @@ class CodingTurnHooks(TurnHooks):
         "peer task show ID (or: log ID, tell ID TEXT, cancel ID)",
     )
 
-    def list_happened_causes(self, peer: LocalPeer) -> list[Cause]:
-        """Return the causes whose tasks have ended."""
-        if not any(cause.kind == "task" for cause in peer.home[TurnStore].list_causes("awaited")):
-            return []
-        from peer.coding.tasks.turns.task_records import list_ended_tasks
-
-        return list_ended_tasks(peer)
-
     def list_sections(self) -> Iterator[BriefingSection]:
         """Yield the section with the agent's latest tasks."""
         yield BriefingSection(
@@ -60,6 +52,12 @@ class CodingTurnHooks(TurnHooks):
         """Name the repositories that the agent's tasks may change."""
         if repositories := load_agent_config(peer.home).repositories:
             yield f"Your tasks may change these repositories: {', '.join(repositories)}"
+
+    def list_hidden_paths(self, repository: str) -> list[str]:
+        """Return the paths that hide all but a repository's tracked files."""
+        from peer.coding.tasks.turns.reading import list_hidden_paths
+
+        return list_hidden_paths(repository)
 
     def list_team_work(self, peer: LocalPeer) -> list[AnnouncedWork]:
         """Return the tasks in the teammates' heartbeats."""

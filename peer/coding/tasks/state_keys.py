@@ -29,5 +29,6 @@ MERGE_RECORD = KeyFamily(TextKey, "merge_record")  # By task ID: a `MergeRecord`
 MERGED_HEADS = KeyFamily(TextKey, "merged_heads")  # By merge queue: commits by branch, as JSON.
 MERGE_STAMP = KeyFamily(TextKey, "merge_stamp")  # By merge queue: a hash of its refs and tasks.
 GIT_DIRECTORY = KeyFamily(TextKey, "git_directory")  # By repository ID.
+WATCHED_TASKS = TextKey("watched_tasks")  # Their states, as the last tick saw them.
 INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")
 RESUMED_LEASES = TextKey("resumed_leases")  # The lease ID of each recent resumption of an attempt.

@@ -75,7 +75,9 @@ def wait_for_tasks(
                 on_stall(f"task {active[0].id[:8]} is stalled: {progress.reason}; still waiting")
             stall = cause
         is_remote = any(task.options.is_remote or task.state == "reviewing" for task in active)
-        if is_remote and now_ms - mail_checked_ms >= _MAIL_CHECK_INTERVAL_MS:
+        if (
+            is_remote or any(task.origin.awaits for task in active)
+        ) and now_ms - mail_checked_ms >= _MAIL_CHECK_INTERVAL_MS:
             mail_checked_ms = now_ms
             request_tick(peer)
         sleep_ms(syncing.POLL_INTERVAL_MS)

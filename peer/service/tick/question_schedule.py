@@ -18,6 +18,10 @@ from soma_protocol import HOUR_MS, limits
 
 _LEAD_FIELD = '"lead":true'  # In canonical JSON, which an idle tick need not parse.
 _PAUSED_FIELD = '"state":"paused"'
+_AWAITED_TASK_SQL = (
+    "SELECT 1 FROM turn_cause WHERE state NOT IN ('handled', 'dropped') AND +kind = 'task'"
+    " AND state = 'awaited'"
+)
 _INTERVAL_STEP_MS = 10 * 60_000  # Smaller changes of a peer's schedule hardly move its deadlines.
 
 
@@ -101,7 +105,8 @@ def update_assignments(peer: LocalPeer) -> None:
             home.state.put(state_keys.GOAL_DOCUMENTS, _hash_goal_inputs(peer))
     if not is_agent:
         _update_lead_note(peer)
-    is_watched = is_agent and home.state.list_suffixes(state_keys.WATCHER)
+    is_watched = home.state.list_suffixes(state_keys.WATCHER)
+    is_watched = is_watched or (is_agent and home.db.read_one(_AWAITED_TASK_SQL))
     if not (is_watched or statistics.has_unsettled_assignment(home.db)):
         return
     if home.state.get(state_keys.ASSIGNMENT_INPUTS) != _hash_inputs(peer):

@@ -33,7 +33,6 @@ from peer.coding.tasks.submission import submit
 from peer.coding.tasks.submission.commands import submit_command
 from peer.coding.tasks.tools import turn_tools
 from peer.coding.tasks.turns import control, tasks
-from peer.coding.tasks.turns.task_records import list_ended_tasks
 from peer.coding.tasks.views.task_notes import is_from_submitter
 from peer.coding.tasks.wire.tasks import FINISHED_STATES
 from peer.coding.tasks.worker.loop import run_slot
@@ -115,7 +114,6 @@ def test_task_is_the_hosts_and_its_result_answers_the_open_question(make_team) -
     assert task.origin.requires_sandbox
     assert (team.read_inbox(), is_tick_needed(team[AGENT])) == ([PROGRESS], False)
     run_slot(team[OWNER], 0, lambda peer, task: AttemptOutcome(result="x" * 3_000))
-    assert is_tick_needed(team[AGENT])
     team.run(3)
     assert team.read_inbox() == [PROGRESS, ("answer", "done: " + "x" * 3_000)]
     assert [turn.depth for turn in team.list_turns(AGENT)] == [1, 2]
@@ -202,11 +200,10 @@ def test_crash_between_the_databases_wakes_the_agent(team: Team, monkeypatch) ->
         monkeypatch.setattr(tasks, "submit_tasks", submit_and_crash)
         with suppress(KeyboardInterrupt):
             add_task(turn, "Count the invoices")
-        assert not list_ended_tasks(team[AGENT]), "the commit may still come"
 
     act(team, add_and_crash)
     assert list_tasks(team) == []
-    team.run()
+    team.run(2)
     assert [cause["kind"] for cause in team.briefings[AGENT][0].causes] == ["message", "task"]
 
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from typing import ClassVar, Literal
 
@@ -29,6 +30,7 @@ from peer.coding.tasks.policy.permissions import list_shared_squads
 from peer.coding.tasks.progress.assess import has_unsent_messages_for
 from peer.coding.tasks.progress.start import assess_start
 from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
+from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission.agent_plan import parse_agent_plan
 from peer.coding.tasks.submission.checkout_warnings import (
     list_config_warnings,
@@ -49,7 +51,7 @@ from peer.interfaces.mcp.toolbox import Toolbox
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.squads import list_squad_members
 from peer.trust.policy import list_own_machines
-from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import replace
 
 
@@ -103,8 +105,8 @@ class TaskController:
         kind: report for a review or answer. attach: files to read, one per line.
         on: a machine; default: your user's workers, else here. engine: claude, codex, etc.
         uncommitted: start from the working tree. repo: "none", or "." to send it to a teammate.
-        check: a command besides the project's tests. after: task IDs. plan: only draft a plan for
-        your user.
+        check: a command besides the project's tests. after: task or request IDs. plan: only draft
+        a plan for your user.
         """
         method = PLAN if plan else infer_method(text)
         options = TaskOptions(
@@ -204,7 +206,9 @@ class TaskController:
             if task.options.check:
                 _require_sandboxed_shell(local, task.options)
             for prefix in set(task.after) - requests.keys():
-                self._access.get_task(local, prefix, with_code=True)
+                with suppress(NotFoundError):  # Submitting it checks work of any other kind.
+                    local.home[TaskStore].get(prefix)
+                    self._access.get_task(local, prefix, with_code=True)
         files = read_repository_files(local, next(iter(requests.values())).options.repo, attach)
         prepared = prepare_tasks(local, request, "agent", input_files=files)
         options = next(iter(prepared.tasks.values())).options

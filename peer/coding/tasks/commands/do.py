@@ -57,7 +57,7 @@ _NEXT_STEPS = {
     "needs_input": "answer with `peer task answer {} TEXT`",
     "failed": "to run it again: `peer task retry {}`",
 }
-_TURN_PARAMETERS = ("text", "repo", "method", "budget", "kind", "attach")
+_TURN_PARAMETERS = ("text", "repo", "method", "budget", "kind", "attach", "after")
 _CONTRADICT_ISSUE = {"text": "TEXT", "plan_path": "--plan", "key": "--key", "no_repo": "--no-repo"}
 PULL_REQUEST_OPTION = click.option(
     "--pr", "pull_request", is_flag=True, help="Open a pull request with the result"
@@ -120,7 +120,7 @@ PULL_REQUEST_OPTION = click.option(
     metavar="N",
     help="From 0 (most urgent) to 4  [default: 2]",
 )
-@click.option("--after", default="", metavar="ID,ID", help="Start after these tasks are done")
+@click.option("--after", default="", metavar="ID,ID", help="Start after these tasks or requests")
 @click.option("--every", default="", metavar="SCHEDULE", help="Repeat it: 6h, or a cron expression")
 @click.option("--key", metavar="KEY", help="Unique key; repeating it adds no second task")
 @click.option(
@@ -247,13 +247,18 @@ def _reject_in_turn(names: list[str]) -> None:
         if parameter.name in names and source == ParameterSource.COMMANDLINE:
             raise UsageError(
                 f"a turn cannot use {parameter.opts[0]}",
-                "give only the text, --kind, --attach, --repo, --method and --budget; "
+                "give only the text, --kind, --attach, --after, --repo, --method and --budget; "
                 "the task's end starts a turn",
             )
 
 
 def _add_turn_task(
-    invocation: Invocation, text: str | None, repo: str, attach: tuple[str, ...], **fields: Any
+    invocation: Invocation,
+    text: str | None,
+    repo: str,
+    attach: tuple[str, ...],
+    after: str,
+    **fields: Any,
 ) -> None:
     """Add the task of a turn's command, and print its id."""
     agent = invocation.open_context()
@@ -261,7 +266,14 @@ def _add_turn_task(
         raise UsageError(f"a turn cannot add tasks as {agent.name}; remove --as")
     path = repo and os.path.abspath(repo)
     files = [os.path.abspath(file) for file in attach]
-    task = add_task(agent, text or "", repository=path, attach=files, **fields)
+    task = add_task(
+        agent,
+        text or "",
+        repository=path,
+        attach=files,
+        after=after.replace(",", " ").split(),
+        **fields,
+    )
     if invocation.json:
         output.print_json({"id": task.id, "state": task.state})
     else:

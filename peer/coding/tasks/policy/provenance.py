@@ -82,13 +82,16 @@ def is_approved(peer: LocalPeer, task: Task) -> bool:
 
 
 def list_involved_peers(peer: LocalPeer, task: Task) -> set[str]:
-    """Return the other peers that submitted, coordinated or worked on a task or on its base."""
+    """Return the other peers that submitted, coordinated or worked on a task or its inputs."""
     names = {
         task.submitter,
         task.coordinator,
         *task.code.authors,
         *(run.engine for run in peer.home[TaskStore].list_runs(task)),
     }
+    if task.origin.sources:  # `TaskOrigin.parties` covers the user's own agents.
+        has_same_user = build_classifier(peer).has_same_user
+        names.update(each.author for each in task.origin.sources if not has_same_user(each.author))
     if task.options.is_remote:
         names.update(attempt.worker for attempt in peer.home[TaskStore].list_attempts(task))
     if task.options.reviewer and task.attempt > 1:  # Its comments may be among the notes.

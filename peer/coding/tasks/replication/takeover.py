@@ -93,6 +93,11 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
                 f"a plan shares its budget with a task that only {peer.name} can run; use "
                 f"`peer task move --from {source} --to {peer.name}`, or cancel the plan"
             )
+        if new != peer.address and (held := [task for task in tasks if task.origin.awaits]):
+            raise UsageError(
+                f"task {held[0].id[:8]} waits for answers that arrive on {peer.name}",
+                "move the tasks once it has them, or cancel it",
+            )
         if is_pool_worker(new):
             raise UsageError(
                 f"{destination} is a pool worker, which cannot coordinate", "name another member"

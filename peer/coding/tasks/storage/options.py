@@ -6,9 +6,12 @@ A field that is declared here is stored and shown, but never sent, and no other 
 
 from __future__ import annotations
 
+from typing import Literal
+
 from peer.coding.tasks.wire.task_messages import SharedOptions, SharedOrigin
 from peer.coding.tasks.wire.tasks import Event
 from peer.trust.policy import Action, Party, Verdict, decide
+from soma_protocol.messages import Source
 from soma_protocol.records import record
 
 
@@ -86,6 +89,14 @@ class SourceSession:
     handle: str = ""
 
 
+@record
+class Awaited:
+    """A request, or a task of another machine, for which a task waits."""
+
+    kind: Literal["request", "task"]
+    id: str
+
+
 @record(kw_only=True)
 class TaskOrigin(SharedOrigin):
     """The facts about a task's creation, which decide how far it is trusted and who pays for it.
@@ -104,6 +115,9 @@ class TaskOrigin(SharedOrigin):
         source_session: On the submitter of a handoff, the session that it continues, if any.
         taken_back: On the submitter of a handoff, the work that the user last took back.
         announced_term: On the submitter, a standby's term of which no record has arrived yet.
+        awaits: The work outside the queue that it comes after, until the answers are its inputs.
+        wait_failure: The reason why those answers cannot come at present, or "".
+        sources: The marks of `turn_agent`, if any, and then those of the answers' authors.
     """
 
     account: str = ""
@@ -116,19 +130,33 @@ class TaskOrigin(SharedOrigin):
     source_session: SourceSession | None = None
     taken_back: TakenWork | None = None
     announced_term: int = 0
+    awaits: tuple[Awaited, ...] = ()
+    wait_failure: str = ""
+    sources: tuple[Source, ...] = ()
 
     @property
     def parties(self) -> set[Party]:
         """The parties that wrote the task, apart from other peers. Any agent counts as own."""
         parties = {Party.OWN_AGENT if self.by_agent or self.is_handoff else Party.OWNER}
+        if self.sources or any(each.kind == "request" for each in self.awaits):
+            parties.add(Party.OWN_AGENT)
         if self.forge:
             parties.add(Party.FORGE)
         return parties
+
+    @property
+    def has_marked_source(self) -> bool:
+        """Whether an input may have private data, or the words of an outsider or a guest."""
+        return any(each.private_data or each.origin or each.from_person for each in self.sources)
 
     def forbids(self, action: Action) -> bool:
         """Return whether the policy denies an action to those parties, whatever a person says."""
         if self.turn_agent and action in (Action.USE_PRIVATE_FILES, Action.ACT_AS_PEER):
             return True  # These are rights of the host, which the agent lacks.
+        if action is Action.ACT_AS_PEER and self.has_marked_source:
+            return True  # Its messages would lack those marks.
+        if action is Action.USE_PRIVATE_FILES and any(each.origin for each in self.sources):
+            return True
         return decide(action, self.parties) == Verdict.DENY
 
     @property

@@ -12,6 +12,28 @@ def has_any_task(db: Database) -> bool:
     return bool(db.read_cached(_ANY_TASK))
 
 
+def summarize_watched_tasks(db: Database) -> tuple[str, bool]:
+    """Return a text that changes when a watched task ends, and whether work awaits a merge."""
+    [(stamp, awaits_user)] = db.read(
+        "SELECT group_concat(state || json_array_length(pending_commands)"
+        " || coalesce(json_extract(code, '$.merged'), '')) FILTER"
+        " (WHERE state IN ('done', 'failed', 'cancelled')),"
+        " total(state = 'done' AND key_value.name LIKE '% answer' AND value <> 'answered')"
+        " FROM key_value CROSS JOIN task ON task.id = substr(key_value.name, 9, 26)"
+        " WHERE key_value.name BETWEEN 'watcher:' AND 'watcher;'"
+    )
+    return stamp or "", bool(awaits_user)
+
+
+def has_wait_news(db: Database) -> bool:
+    """Return whether the wait of a task has a verdict that its scheduler has yet to apply."""
+    sql = (
+        "SELECT 1 FROM assignment WHERE state NOT IN ('done', 'cancelled') AND requester = ''"
+        " AND (state = 'queued' OR watched <> iif(state = 'failed', reason, ''))"
+    )
+    return db.read_one(sql) is not None
+
+
 def has_task_work(db: Database) -> bool:
     """Return whether any task is active or has data to send or unpack."""
     if db.read_one(_ANY_TASK) is None:  # Compiling the next query costs more than running it.

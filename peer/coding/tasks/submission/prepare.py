@@ -528,6 +528,8 @@ def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
     notes = [f"the work has to wait: {stall.reason}\n{stall.remedy}" for stall in stalls]
     if any(task.options.pull_request for task in remote):
         notes.append("the pull request is opened and updated only while this machine is awake")
+    if any(task.origin.awaits and not task.is_finished for task in tasks):
+        notes.append("the awaited answers arrive on this machine, so keep it awake until then")
     return notes
 
 

@@ -16,6 +16,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import NamedTuple
 
+from peer.agents.requests import waits
 from peer.bus.mail.updates import flush_outbox
 from peer.coding.tasks.budgets import limits
 from peer.coding.tasks.dispatch.announcements import may_announce_new_task, record_announcements
@@ -32,6 +33,7 @@ from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.session_tasks import record_submitted_task
 from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.submission import awaited
 from peer.coding.tasks.submission.plan_file import unknown_dependency_error
 from peer.coding.tasks.submission.prepare import PreparedTasks, describe_limits
 from peer.coding.tasks.submission.request import SHELL_CHANNELS, NewTask
@@ -80,6 +82,7 @@ class _AuthorizedTask(NamedTuple):
     decision: PolicyDecision
     coordinator: str = ""
     queue: MergeQueueState | None = None
+    awaited: Sequence[waits.Dependency] = ()
 
 
 def submit_tasks(
@@ -126,10 +129,16 @@ def submit_tasks(
                 _check_same_start(task, after)
             with prepared.locate_errors(name):
                 added[name] = _insert_task(peer, task, after, prepared, name)
+            if task.awaited:
+                waits.add_wait(peer, task.id, task.awaited)
             in_transaction(added[name])
             if prepared.on_added is not None:
                 prepared.on_added(added[name])
     stored = existing or _send_new_tasks(peer, [added[name] for name in prepared.tasks])
+    if any(task.awaited for task in authorized.values()):
+        waits.push_reports(peer)
+        awaited.update_waiting_tasks(peer)
+        stored = [peer.home[TaskStore].get_by_row_id(task.row_id) for task in stored]
     if prepared.channel != "internal":
         for new_task in added.values():
             record_submitted_task(peer, new_task.id)
@@ -149,8 +158,12 @@ def _authorize_tasks(peer: LocalPeer, prepared: PreparedTasks) -> dict[str, _Aut
     """Return the tasks in the order of their dependencies, with coordinators and merge queues."""
     authorized = {}
     for name in prepared.plan.sort_by_dependencies() if prepared.plan else prepared.tasks:
+        with prepared.locate_errors(name, "after"):
+            outside = awaited.split_dependencies(peer, prepared, name)
         with prepared.locate_errors(name):
-            authorized[name] = _authorize_task(peer, prepared.tasks[name], prepared)
+            origin = awaited.add_awaited(prepared.origin, outside)
+            task = _authorize_task(peer, prepared.tasks[name], prepared, origin)
+            authorized[name] = task._replace(awaited=outside)
             if prepared.parent is not None:
                 limits.check_subtask(peer, prepared.parent, authorized[name].options)
     placed = _choose_coordinators(peer, prepared, authorized, stays_here=False)
@@ -254,9 +267,9 @@ def _choose_coordinator(
     Raises:
         UsageError: It has a repository, and a predecessor's commits would be missing there.
     """
-    # A steward approves a task on its submitter, so it has to stay there.
+    # A steward approves a task on its submitter, and answers arrive there, so it has to stay.
     needs_approval = task.decision.verdict == "approve"
-    if needs_approval or task.origin.has_daily_budget:
+    if needs_approval or task.origin.has_daily_budget or task.origin.awaits:
         coordinator = ""
     elif coordinator is None:
         coordinator = select_coordinator(peer, task.options)
@@ -277,10 +290,12 @@ def _choose_coordinator(
     return task._replace(coordinator=coordinator)
 
 
-def _authorize_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> _AuthorizedTask:
+def _authorize_task(
+    peer: LocalPeer, task: NewTask, prepared: PreparedTasks, origin: TaskOrigin
+) -> _AuthorizedTask:
     """Validate a task, complete its options and origin, and apply the policy to it."""
     method, options, priority = task.method, task.options, task.priority
-    origin, parent = prepared.origin, prepared.parent
+    parent = prepared.parent
     if prepared.channel in SHELL_CHANNELS and not origin.is_planned:  # It keeps its request's.
         origin = add_account(peer, origin, method)
     agent = get_agent_name(peer.caller)
@@ -304,6 +319,11 @@ def _authorize_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
     if task.files or options.files:
         options = replace(options, files=task.files)
     decision = permissions.authorize_task(peer, method, parent, options, origin)
+    if origin.awaits and decision.verdict == "approve":
+        raise UsageError(
+            "a steward would approve this task without seeing the answers that it waits for",
+            "wait for them, and put what it needs into its text",
+        )
     if parent is not None:  # A subtask is more urgent than its parent, which may be waiting for it.
         priority = min(priority, max(parent.priority - 1, 0))
     task_id = canonical.encode_base32(peer.entropy.random_bytes(16))

@@ -33,12 +33,14 @@ def add_task(
     *,
     kind: TaskKind = "change",
     attach: tuple[str, ...] = (),
+    after: tuple[str, ...] = (),
     risky: bool = False,
 ) -> Iterator[str]:
     """Give long work or a code change to a task. It sees only `text` and only returns a result.
 
     repository: its path. goal: the id of the goal it serves. method: a skill. budget: dollars.
     kind: report if it changes no file, as in a review. attach: files of your directory to read.
+    after: ids of your tasks or questions whose results it needs.
     risky: true if it could do lasting harm, so that a person must approve it first.
     """
     from peer.coding.tasks.turns import tasks  # Most turns add no task.
@@ -48,6 +50,7 @@ def add_task(
         text,
         kind=kind,
         attach=attach,
+        after=after,
         repository=repository,
         method=method,
         goal=goal,
@@ -89,14 +92,16 @@ class _WithoutRepository:
         *,
         kind: TaskKind = "change",
         attach: tuple[str, ...] = (),
+        after: tuple[str, ...] = (),
         risky: bool = False,
     ) -> Iterator[str]:
         """Give long work to a task. It sees only `text` and only returns a result.
 
         goal: the id of the goal it serves. method: a skill. budget: dollars.
         kind: report if it changes no file. attach: files of your directory to read.
+        after: ids of your tasks or questions whose results it needs.
         risky: true if it could do lasting harm, so that a person must approve it first.
         """
         yield from add_task(
-            peer, text, "", goal, method, budget, kind=kind, attach=attach, risky=risky
+            peer, text, "", goal, method, budget, kind=kind, attach=attach, after=after, risky=risky
         )

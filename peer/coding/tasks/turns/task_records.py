@@ -1,61 +1,24 @@
-"""Read the ends of an agent's tasks from the database of its host.
-
-`peer.coding.tasks.turns.tasks` adds these tasks, each with a cause in the agent's own database.
-An agent without such a cause never opens its host's database here. Every tick of an agent imports
-this module, so it needs only the storage layer.
-"""
+"""Find the agents that have added some tasks, and the limits that those tasks inherit."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Iterable
-from contextlib import closing, suppress
+from contextlib import closing
 
 from peer.agents.definition.config import load_agent_config
-from peer.agents.turns.store import Cause, TurnStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.engines.sandbox.registries import ALL_REGISTRIES
 from peer.home.agent_facts import (
-    find_host_folder,
     get_agent_directory,
     is_agent_home,
     list_agent_folders,
 )
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import Home, open_home_in
+from peer.home.storage import open_home_in
 from peer.home.text import Row
 from soma_protocol.errors import NotFoundError, UsageError
-
-
-def list_ended_tasks(agent: LocalPeer) -> list[Cause]:
-    """Return the awaited causes whose tasks have ended or are missing, with their texts."""
-    awaited = [
-        cause for cause in agent.home[TurnStore].list_causes("awaited") if cause.kind == "task"
-    ]
-    host_folder = find_host_folder(agent.folder) if awaited else None
-    if host_folder is None:
-        return []
-    # This is read first, because a running turn may be about to commit a task.
-    running = agent.home[TurnStore].get_running_turn()
-    ended = []
-    with closing(open_home_in(host_folder)) as host_home:
-        for cause in awaited:
-            is_being_added = running is not None and running.id == cause.parent_turn
-            if end := _describe_end(host_home, cause.subject, is_being_added=is_being_added):
-                ended.append(cause._replace(text=f"Your task {cause.subject[:8]} {end}."))
-    return ended
-
-
-def _describe_end(host_home: Home, task_id: str, *, is_being_added: bool) -> str:
-    """Return how a task has ended, as a predicate, or "" if it has not."""
-    with suppress(NotFoundError):
-        state = host_home[TaskStore].get(task_id).state
-        return {"done": "is done", "failed": "has failed", "cancelled": "was cancelled"}.get(
-            state, ""
-        )
-    reasons = "adding it was interrupted, it was deleted, or you have moved since"
-    return "" if is_being_added else f"does not exist on this machine: {reasons}"
 
 
 def describe_task(host: LocalPeer, task_id: str) -> Row | None:

@@ -6,7 +6,7 @@ sent or published would carry the host's signature, and whatever it looked up wo
 knowledge. `supervision` stops it with the agent.
 
 Its cause is committed first, so a crash between the two databases leaves a cause without a task,
-which the next turn is told about, and never a task without a cause.
+which the host reports as missing, and never a task without a cause.
 
 The guards against a loop that creates work are all in `add_task`. A refusal is stored as a cause
 that starts no turn. Too many repetitions hold that cause, as too long a chain holds the end of a
@@ -23,11 +23,13 @@ from peer.agents.definition.config import HEARTBEAT, load_agent_config
 from peer.agents.definition.directory import read_checklist
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
 from peer.agents.peers import open_host
+from peer.agents.requests import waits
 from peer.agents.turns.causes import is_item_cause
 from peer.agents.turns.limits import compute_remaining_budget
 from peer.agents.turns.outcomes import await_outcome, list_outcomes
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
-from peer.bus.mail.sender import find_message
+from peer.bus.mail.send import ItemOptions, compose_item
+from peer.bus.mail.sender import describe_sender, find_message
 from peer.coding.tasks.budgets import limits as budgets
 from peer.coding.tasks.dispatch.team_work import find_overlapping_work
 from peer.coding.tasks.lifecycle.methods import list_automatic_skills, uses_agent
@@ -36,6 +38,7 @@ from peer.coding.tasks.policy.provenance import list_involved_peers
 from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.submission.awaited import add_awaited
 from peer.coding.tasks.submission.input_files import read_input_files, refuse_credentials
 from peer.coding.tasks.submission.prepare import prepare_tasks
 from peer.coding.tasks.submission.request import NewTask
@@ -57,6 +60,8 @@ from peer.trust.governance.secret_screening import refuse_secrets
 from peer.trust.policy import Action, allows, find_allowed_ids
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from soma_protocol.messages import Note
+from soma_protocol.records import replace
 
 MAX_OPEN_TASKS = 5  # Both counts include subtasks.
 MAX_DAILY_TASKS = 20  # The budget alone would not stop an engine that costs nothing.
@@ -83,6 +88,7 @@ def add_task(
     *,
     kind: TaskKind = "change",
     attach: Sequence[str] = (),
+    after: Sequence[str] = (),
     repository: str = "",
     method: str = "",
     goal: str = "",
@@ -96,6 +102,7 @@ def add_task(
         text: The description. The task's agent sees nothing else of this turn.
         kind: Whether the task changes its repository, or only reports on it.
         attach: Paths of files in the agent's directory for the task to read.
+        after: The ids of its own tasks and questions, whose results the task waits for and gets.
         repository: The path of a repository that `peer agent add --repo` has granted.
         method: A skill, or `agent`, `echo`, `noop` or `sleep`. By default the text decides.
         goal: The id of the goal that the task serves.
@@ -125,7 +132,7 @@ def add_task(
         read_local_documents(host)
         try:
             path = _resolve_repository(agent, repository)
-            arguments = [text, path, kind, method, list(attach), risky]
+            arguments = [text, path, kind, method, list(attach), risky, *after]
             entry = replay_action(agent, turn, "task", arguments)
             if entry is not None and host.home[TaskStore].exists(entry.result or ""):
                 return host.home[TaskStore].get(entry.result or "")
@@ -142,7 +149,7 @@ def add_task(
                 labels=tuple(goal.split()),
                 budget=_choose_budget(agent, host, budget),
             )
-            request = NewTask(text, method, options)
+            request = NewTask(text, method, options, after=tuple(each.lower() for each in after))
             return _submit(agent, host, turn, request, attach, arguments, risky=risky)
         except (UsageError, HumanNeededError) as error:
             _record_refusal(agent, turn, text, error)
@@ -321,7 +328,16 @@ def _submit(
     if not get_authorization(agent).may_act:
         raise HumanNeededError("a steward has halted or removed you", "end the turn")
     reason = f"{agent.name} marked the task as risky" if risky else ""
+    dependencies = waits.find_dependencies(agent, request.after)
+    questions = [each for each in dependencies if each.kind == "request"]
+    request = replace(
+        request, after=tuple(each.id for each in dependencies if each not in questions)
+    )
+    # The result has the marks that a message of this turn would have.
+    options = ItemOptions(sender=describe_sender(agent, is_message=True))
+    marked = compose_item(agent, Note(text="task"), options)
     origin = TaskOrigin(
+        sources=(waits.copy_marks(marked.head, marked.id, marked.id, agent.identity.key),),
         by_agent=True,
         agent=agent.name,
         turn_agent=agent.name,
@@ -337,18 +353,23 @@ def _submit(
     files = read_input_files(agent, config.directory, attach)
 
     def await_end(task: Task) -> None:
-        if options := list_missing_grants(host, config, task):
+        if grants := list_missing_grants(host, config, task):
             raise HumanNeededError(
                 "the repository needs network access that you do not have",
-                f"your owner can allow it with `peer agent add {agent.name} {options}`",
+                f"your owner can allow it with `peer agent add {agent.name} {grants}`",
             )
         title = one_line(task.text, _SUMMARY_CHARS)
         with agent.home.transaction():
             record_action(agent, turn, "task", arguments, result=task.id, text=title)
             await_outcome(agent, "task", task.id)
+            if questions:
+                waits.add_wait(agent, task.id, questions)
 
+    origin = add_awaited(origin, questions)
     prepared = prepare_tasks(host, request, "internal", origin=origin, input_files=files)
-    return submit_tasks(host, prepared, in_transaction=await_end).tasks[0]
+    [task] = submit_tasks(host, prepared, in_transaction=await_end).tasks
+    waits.watch_new_task(agent, host, task.id)
+    return task
 
 
 def _list_refusals(agent: LocalPeer) -> list[Cause]:

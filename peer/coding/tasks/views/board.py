@@ -169,3 +169,5 @@ def _list_waits(host: LocalPeer, task: Task) -> Iterator[Wait]:
     for other in store.list_dependencies(task) if task.state == "waiting" else ():
         if not other.is_finished:
             yield Wait("task", other.id, since, "the end of a task")
+    for each in task.origin.awaits:
+        yield Wait(each.kind, each.id, since, f"the end of a {each.kind}")

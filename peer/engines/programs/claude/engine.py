@@ -389,7 +389,9 @@ def _restricted_settings(turn: EngineRequest, environment: dict[str, str]) -> Js
     settings: Json = {name: configured[name] for name in _MODEL_SETTINGS if name in configured}
     if protected := turn.list_protected_paths():
         hidden = turn.sandbox.hidden if turn.sandbox else ()
-        hidden = tuple(path for path in hidden if has_prefix(path, [turn.folder]))
+        hidden = tuple(
+            path for path in hidden if has_prefix(path, [turn.folder, *turn.read_folders])
+        )
         rules = [*_build_path_rules("Edit", protected), *_build_path_rules("Read", hidden)]
         settings["permissions"] = {"deny": rules}
     if key_helper := configured.get("apiKeyHelper"):
