@@ -1,8 +1,10 @@
-"""An idle tick and `peer request list` in a team of five, with few requests and with many."""
+"""An idle tick and `peer request list` in a team of five, with little work and with much."""
 
 from __future__ import annotations
 
+import json
 import os
+import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -15,13 +17,17 @@ from benchmarks.measure import Target, compare, measure
 from peer import Peer, Turn
 from peer.agents.connections.clients import open_transport
 from peer.agents.requests.board import load_board
+from peer.agents.requests.listings import MAX_LISTINGS_PER_TICK
 from peer.agents.runner import lifecycle
 from peer.agents.turn import run_turn_in_process
 from peer.agents.turns.store import TurnResult
 from peer.bus.mail.send import send_items
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.wire.task_records import TaskCode
 from peer.home.local_peer import LocalPeer
 from peer.service.tick.phases import run_tick
-from soma_protocol import DAY_MS
+from soma_protocol import DAY_MS, canonical
 from soma_protocol.messages import Question
 
 ROUNDS = 15
@@ -32,8 +38,8 @@ BOUND = 1.5
 DAILY_REQUESTS = 25  # For each agent, so that the large history spans 80 days.
 CONNECTION = '[connections.shop]\nurl = "http://127.0.0.1:9"\n'
 TARGETS = (
-    f"with {MANY} finished and waiting requests, an idle tick and `peer request list` take at most"
-    f" {BOUND} times as long as with {FEW}",
+    f"with {MANY} finished and waiting requests, and as many finished tasks on each of two"
+    f" machines, an idle tick and both lists take at most {BOUND} times as long as with {FEW}",
 )
 
 
@@ -85,6 +91,40 @@ def _finish_requests(host: LocalPeer, agent: LocalPeer, count: int) -> None:
         host.home.messages.mark_read([each.row_id for each in unread], host.clock.wall_ms())
 
 
+def _finish_tasks(machine: LocalPeer, count: int) -> None:
+    """Add yesterday's tasks: reports, merged changes and cancelled ones. One stays scheduled."""
+    store, then_ms = machine.home[TaskStore], machine.clock.wall_ms() - DAY_MS
+    merged = TaskCode(queue="0" * 32, landed=("0" * 40,), merged=True)
+    with machine.home.transaction():
+        for number in range(count + 1):
+            task_id = canonical.encode_base32(machine.entropy.random_bytes(16))
+            task = store.insert_task(task_id, f"Fix {number}.", "agent", TaskOptions(), then_ms)
+            if number == count:
+                store.update(task.row_id, state="scheduled", not_before_ms=then_ms + 9 * DAY_MS)
+            else:
+                store.update(task.row_id, state="done" if number % 10 else "cancelled")
+            if number % 2:
+                store.set_code(task, merged)
+
+
+def _add_server(machine: Machine, host: LocalPeer, finished: int) -> None:
+    """Join a second machine of the user, and let both list their tasks to each other."""
+    invite = [*machine.command, "member", "invite", "server", "--mine", "--json"]
+    code = json.loads(subprocess.check_output(invite, env=machine.environment))["code"]
+    home = str(machine.top / "server")
+    machine.run(
+        "join", str(machine.top / "net"), "--code", code, "--every", "never", "--home", home
+    )
+    for arguments in (("tick",), ("tick", "--home", home)) * 2:
+        machine.run(*arguments)
+    with Peer.open(name="server", home=home) as server:
+        for peer in (host, server.local):
+            _finish_tasks(peer, finished)
+        for peer in (host, server.local) * (finished // MAX_LISTINGS_PER_TICK + 4):
+            run_tick(peer)
+    assert len(load_board(host, kind="task", include_finished=True).requests) == 2 * finished + 2
+
+
 def _build_team(top: Path, finished: int, waiting: int) -> Machine:
     top.mkdir()
     machine = Machine(top, 0, "")
@@ -111,18 +151,19 @@ def _build_team(top: Path, finished: int, waiting: int) -> Machine:
             run_tick(agent)
         states = [request.state for request in load_board(host, include_finished=True).requests]
         assert (states.count("done"), states.count("waiting")) == (finished, waiting)
+        _add_server(machine, host, finished)
     for _ in range(3):
         machine.run("tick")
     return machine
 
 
 def run(rounds: int) -> None:
-    """Print the times of both commands, each as a whole process with its output."""
+    """Print the times of the commands, each as a whole process with its output."""
     with tempfile.TemporaryDirectory(prefix="requests-") as top:
         machines = {
             label: _build_team(Path(top, str(size[0])), *size) for label, size in SIZES.items()
         }
-        for command in (("tick",), ("request", "list")):
+        for command in (("tick",), ("request", "list"), ("task", "list")):
             trials = {
                 label: partial(measure, partial(machine.run, *command))
                 for label, machine in machines.items()

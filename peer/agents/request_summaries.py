@@ -7,6 +7,7 @@ or have failed. A title is read from the first message, so erasing that message 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
 from typing import Literal, NamedTuple
 
 from peer.agents.assignments.steps import is_with_agent
@@ -17,7 +18,7 @@ from peer.agents.routines.store import RoutineStore
 from peer.agents.turns.causes import get_text
 from peer.agents.turns.limits import list_limited_events
 from peer.agents.turns.outcomes import SILENCE, is_asking_agent
-from peer.agents.turns.states import RequestState, derive_state
+from peer.agents.turns.states import FINISHED_STATES, RequestState, derive_state
 from peer.agents.turns.store import (
     CANCELLING,
     LINKED,
@@ -88,6 +89,11 @@ class RequestSummary(JsonModel):
         is_cancelling: Whether its cancellation is pending.
         is_from_person: Whether `sender` is an invited person, and not a member with that name.
         holder: The name of the peer that takes its orders; see `peer.agents.requests.kinds`.
+        coordinator: The name of another peer that has accepted a task from its holder, or "".
+        attempt: The number of attempts that a task has started.
+        tokens: Those of a task and its subtasks.
+        is_private: Whether a task's texts may leave this machine only encrypted.
+        is_remote: Whether this machine knows a task only from a listing.
         needs: The step that a task needs from the user, or None.
         as_of: For a row from a machine that has fallen silent, the time of its last sign of life.
         version: Orders the listings of a task, or None if this machine sends none.
@@ -115,6 +121,26 @@ class RequestSummary(JsonModel):
     needs: Need | None = None
     as_of: str | None = None
     version: int | None = None
+    coordinator: str = ""
+    attempt: int = 0
+    tokens: int = 0
+    is_private: bool = False
+    is_remote: bool = False
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether it is done or cancelled. Failed work still waits for a decision."""
+        return self.state in FINISHED_STATES
+
+    @property
+    def server(self) -> str:
+        """The label of a request's agent, or of a task's machine."""
+        return f"task on {self.holder}" if self.kind == "task" else self.agent
+
+    @property
+    def age_text(self) -> str:
+        """A clause that dates a row which may be out of date, or ""."""
+        return f"as of {format_minute(self.as_of)} UTC" if self.as_of else ""
 
 
 class _Progress(NamedTuple):
@@ -201,6 +227,11 @@ class SummaryStore(Store):
 def format_time(time_ms: int) -> str:
     """Return a stored Unix time in milliseconds as a UTC timestamp, even if it is out of range."""
     return format_timestamp(min(max(int(time_ms), 1), _MAX_TIME_MS))
+
+
+def parse_time(timestamp: str) -> int:
+    """Return the Unix time in milliseconds of a result of `format_time`."""
+    return round(datetime.fromisoformat(timestamp).timestamp() * 1000)
 
 
 def describe_wait(wait: Wait) -> str:

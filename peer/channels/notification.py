@@ -139,10 +139,6 @@ class ChatHooks:
         """Return the directories whose secrets must be masked in all texts for the user."""
         return ()
 
-    def describe_work(self, peer: LocalPeer) -> str:
-        """Return a sentence on the unfinished work that goes on when all agents stop, or ""."""
-        return ""
-
     def list_commands(self) -> Mapping[str, ChatCommand]:
         """Return further commands by their first word, such as `/show`."""
         return {}

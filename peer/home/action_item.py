@@ -48,7 +48,7 @@ class ActionItem(JsonModel):
     @property
     def needs_user(self) -> bool:
         """Whether the user has to act, as opposed to only being informed."""
-        is_blocking = self.kind in ("question", "stalled_routine")
+        is_blocking = self.kind in ("question", "remote_task", "stalled_routine")
         return self.severity == "critical" or is_blocking or self.has_trait("needs_user")
 
     def has_trait(self, trait: ActionTrait) -> bool:

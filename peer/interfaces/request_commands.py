@@ -118,10 +118,12 @@ def _format_request(request: RequestSummary, now_ms: int) -> Iterator[str]:
     """Yield its lines. Each begins with words of the program, so no text can imitate one."""
     state = "cancelling" if request.is_cancelling else request.state
     cost = f" · {format_known_cost(request.cost, request.has_unknown_cost)}" if request.cost else ""
-    yield f"{request.id[:ID_CHARS]} {state} · {request.agent}{cost}"
+    yield f"{request.id[:ID_CHARS]} {state} · {request.server}{cost}"
     yield f"“{request.title}”"
     if request.reason:
         yield f"- {request.reason}"
+    if request.as_of:
+        yield f"- {request.age_text}"
     for wait in request.waiting_for[:_MAX_WAITS]:
         yield f"- has waited {_format_age(wait.since, now_ms)} for {wait.text}"
     if omitted := len(request.waiting_for[_MAX_WAITS:]):

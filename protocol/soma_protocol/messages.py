@@ -25,6 +25,7 @@ from soma_protocol.wire import (
     Audience,
     Between,
     Count,
+    Epoch,
     Hash,
     ItemId,
     Key,
@@ -613,13 +614,52 @@ AssignmentState = Literal[
 
 
 @record(kw_only=True)
-class Listing:
-    """The body that shows the state of a question whose recipient its author chooses later.
+class ListedWait:
+    """One thing that a listed task waits for, with a phrase that follows "waits for"."""
+
+    kind: Literal["approval", "request", "task", "answer", "reminder"]
+    id: Line = ""
+    text: Line
+
+
+@record(kw_only=True)
+class ListedTask:
+    """The fields of a listing that only a task has.
 
     Attributes:
-        request: The question's id.
-        target: The name of a squad, `all`, or the full address of one peer.
-        text: The start of the question.
+        holder: Its submitter.
+        version: Grows with each term and revision that its holder and its coordinator share.
+        epoch: The author's epoch, with whose end an open task is forgotten.
+        coordinator: The other peer that has accepted it, if any.
+        agent: The holder's agent that has started it, if any.
+        needs: The step that it needs from its user, if any.
+    """
+
+    holder: PeerName
+    version: Count
+    epoch: Epoch | None = None
+    coordinator: Line | None = None
+    agent: PeerName | None = None
+    attempt: Count = 0
+    needs: Literal["answer", "review", "merge", "repair"] | None = None
+    waits: Annotated[tuple[ListedWait, ...], AtMost(limits.dependencies_max)] = ()
+    created_at: Millis
+    updated_at: Millis
+    micro_usd: Count = 0
+    tokens: Count = 0
+    has_unknown_cost: bool = False
+    is_cancelling: bool = False
+
+
+@record(kw_only=True)
+class Listing:
+    """The body that shows the state of a task, or of a question whose recipient is chosen later.
+
+    Attributes:
+        request: The id of the question or the task.
+        target: For a question, the name of a squad, `all`, or the full address of one peer.
+        state: Only a task can be `running` or `waiting`.
+        text: The start of the question or the task.
         waits_for: The ids of the requests that must be answered first, and are not yet.
         assignee: The peer that has the question.
         reason: Why it is queued, stalled or has failed.
@@ -627,8 +667,8 @@ class Listing:
 
     kind: ClassVar[str] = "listing"
     request: ItemId
-    target: Annotated[str, Matches(r"[a-z0-9][a-z0-9._@-]*", limits.line_chars_max)]
-    state: AssignmentState
+    target: Annotated[str, Matches(r"[a-z0-9][a-z0-9._@-]*", limits.line_chars_max)] | None = None
+    state: Literal[AssignmentState, "running", "waiting"]
     text: Text
     priority: Annotated[int, Between(0, 4)] = 2
     goal: Word | None = None
@@ -636,6 +676,7 @@ class Listing:
     waits_for: RequestIds = ()
     assignee: AddressText | None = None
     reason: Line = ""
+    task: ListedTask | None = None
 
 
 SignalStep = Literal[

@@ -360,6 +360,7 @@ class Heartbeat:
         next_tick_ms: The announced interval until the next tick.
         lifecycle: One of `LIFECYCLES`. Newer versions may use other words.
         resident: Whether a daemon runs the peer, so that a joiner can expect a prompt answer.
+        lists_tasks: Whether the peer shows its tasks to its user's other machines (BOARD-1).
         feed: The newest page of the peer's feed.
         pending_recipients: The peers that have messages waiting in this peer's outbox.
         heads: Copies of the stewards' signed document heads.
@@ -387,6 +388,7 @@ class Heartbeat:
     halted: bool = False
     resident: bool | None = None
     software: Line = ""
+    lists_tasks: bool | None = None
     feed: FeedHead | None = None
     pending_recipients: Annotated[tuple[PeerName, ...], AtMost(limits.pending_recipients_max)] = ()
     heads: Annotated[tuple[dict[str, Any], ...], AtMost(limits.heads_max)] = ()

@@ -79,6 +79,8 @@ def send_listings(peer: LocalPeer, assignment: Assignment, *, is_changed: bool) 
 
 def store_listing(peer: LocalPeer, requester: str, listing: Listing) -> None:
     """Store the listing of a trusted peer, given by its full address. Requires a transaction."""
+    if listing.target is None or listing.state in ("running", "waiting"):
+        return
     store = peer.home[AssignmentStore]
     earlier = store.find(listing.request)
     question = find_message(peer, listing.request)

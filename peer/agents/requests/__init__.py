@@ -4,6 +4,7 @@ models      The trace of a request, for the dashboard and the command line.
 store       The queries that link messages and requests within one database.
 records     The messages and journals of all the agents that a machine can read.
 kinds       The interface that requests and tasks have in common.
+listings    The listings through which machines show each other their tasks.
 board       The requests of those agents, and the tasks of all machines.
 tree        The trace of one of them.
 signals     Receive the listings, signals and orders about assignments.

@@ -26,6 +26,7 @@ from peer.agents.request_summaries import (
     summarize_requests,
 )
 from peer.agents.requests.kinds import Board, Selection, WorkKind
+from peer.agents.requests.listings import add_listed_tasks
 from peer.agents.requests.records import TeamRecords
 from peer.agents.runner.launcher import KILLED, find_dead_turn
 from peer.agents.turns.causes import list_replies
@@ -113,11 +114,15 @@ def _list_work(viewer: LocalPeer, selection: Selection, only: KindName | None = 
     """Return the selected work of all machines, with each agent's task under its request."""
     kinds = [each for name, each in list_kinds().items() if only in (None, name)]
     boards = [each.list(viewer, selection) for each in kinds]
-    rows = [row for board in boards for row in board.requests]
+    board = Board(
+        [row for each in boards for row in each.requests],
+        [gap for each in boards for gap in each.gaps],
+    )
+    rows, gaps = board if only == RequestKind.kind else add_listed_tasks(viewer, board, selection)
     if any(row.kind != RequestKind.kind and row.agent for row in rows):
         with _open_view(viewer) as view:
             rows = view.attach_to_requests(rows)
-    return Board(rows, [gap for board in boards for gap in board.gaps])
+    return Board(rows, gaps)
 
 
 class RequestKind(WorkKind):

@@ -24,12 +24,14 @@ from peer.agents.journal.store import (
     JournalStore,
 )
 from peer.agents.replication.copies import MALFORMED_ROW_ERRORS, load_description
+from peer.agents.request_summaries import parse_time
+from peer.agents.requests.kinds import WorkKind
+from peer.agents.requests.listings import find_task
 from peer.agents.requests.models import NEEDS_OWNER, Span
 from peer.agents.runner import launcher
 from peer.agents.snapshots.changes import load_changes
 from peer.agents.status import open_agent_records
 from peer.agents.turns.causes import is_item_cause
-from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.states import derive_state
 from peer.agents.turns.store import CANCELLED, LINKED, Cause, Request, TurnRecord, TurnStore
 from peer.bus.mail.mailbox import Mailbox
@@ -374,10 +376,24 @@ def _describe_action(host: LocalPeer, agent: LocalPeer, entry: JournalEntry) -> 
         tool, _, arguments = text.partition(" ")
         remarks = ("no result",) if entry.result is None else ()
         return replace(span, title=tool, text=arguments, result=result, remarks=remarks)
-    for hooks in list_hooks(TurnHooks):
-        if kind not in hooks.awaited_work:
-            continue
-        if work := hooks.describe_work(host, result):
-            return replace(span, id=result, **work)
-        return replace(span, gaps=(f"This machine does not have this {kind}, nor its cost.",))
-    return span
+    return _describe_task(host, replace(span, id=result)) if kind == "task" else span
+
+
+def _describe_task(host: LocalPeer, span: Span) -> Span:
+    """Complete the span of a task from its row on the board, on whichever machine it is."""
+    task = find_task(host, span.id)
+    if task is None:
+        return replace(span, id="", gaps=("This machine does not have this task, nor its cost.",))
+    results = (kind.read_result(host, task.id) for kind in list_hooks(WorkKind))
+    has_ended = task.is_finished or task.state == "failed"
+    return replace(
+        span,
+        state=NEEDS_OWNER if task.needs and not has_ended else task.state,
+        result=next((result.text for result in results if result), ""),
+        remarks=tuple(filter(None, (task.reason, task.age_text))),
+        start_ms=parse_time(task.created_at),
+        end_ms=parse_time(task.updated_at) if has_ended else None,
+        tokens=task.tokens,
+        cost=task.cost,
+        has_unknown_cost=task.has_unknown_cost,
+    )

@@ -13,7 +13,7 @@ from peer.agents.turns.store import Cause
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.text import Row, TypedRow
+from peer.home.text import TypedRow
 
 if TYPE_CHECKING:
     from peer.knowledge.insights.team_work import AnnouncedWork
@@ -85,10 +85,6 @@ class TurnHooks:
     def list_team_work(self, peer: LocalPeer) -> Iterable[AnnouncedWork]:
         """Return the open work of trusted peers, apart from their requests."""
         return ()
-
-    def describe_work(self, host: LocalPeer, subject: str) -> Row | None:
-        """Return fields of the `Span` for some `awaited_work`, or None if a machine lacks it."""
-        return None
 
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
         """Act in a turn's process after the turn has ended."""

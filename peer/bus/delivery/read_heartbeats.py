@@ -431,6 +431,9 @@ def compare_version(peer: LocalPeer, member: Member, heartbeat: Heartbeat) -> No
     """Open or resolve the problem about a member's version, inside a transaction."""
     own, other = _parse_version(version.NAME), _parse_version(heartbeat.software)
     problems, name = peer.home.problems, member.name
+    is_too_old = bool(other) and not (heartbeat.lists_tasks or member.host)
+    if is_too_old != bool(peer.home.state.get(state_keys.SENDS_NO_LISTINGS[name])):
+        peer.home.state.put(state_keys.SENDS_NO_LISTINGS[name], int(is_too_old))
     # An agent runs the version of its host, which is named instead.
     if other and other != own and not member.host and heartbeat.lifecycle != "left":
         text = f"{name} runs version {other[0]}.{other[1]}, and this machine {version.VERSION}"

@@ -240,6 +240,7 @@ def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> 
         halted=halted,
         resident=lock.is_held(peer.folder, lock.DAEMON_LOCK) or None,
         software=version.NAME,
+        lists_tasks=True,
         feed=feed,
         pending_recipients=tuple(pull_recipients[: limits.pending_recipients_max]),
         heads=get_heartbeat_heads(peer),

@@ -48,11 +48,6 @@ class CodingChatHooks(ChatHooks):
         recent = peer.home[TaskStore].list_recent(peer.clock.wall_ms() - DAY_MS)
         return list_task_directories(peer, *recent)
 
-    def describe_work(self, peer: LocalPeer) -> str:
-        from peer.coding.tasks.chat.commands import describe_open_tasks
-
-        return describe_open_tasks(peer)
-
     def list_commands(self) -> Mapping[str, ChatCommand]:
         from peer.coding.tasks.chat.commands import COMMANDS
 

@@ -16,6 +16,9 @@ class CodingStorageHooks(StorageHooks):
         "SELECT submission FROM task_standby UNION SELECT checkpoint FROM task_standby"
     )
 
+    def has_work(self, db: Database) -> bool:
+        return bool(db.read_cached("SELECT 1 FROM task LIMIT 1"))
+
     def erase_item(self, db: Database, item_id: str) -> None:
         db.write(  # The item may have been given to an agent.
             "UPDATE task SET text = '', result = NULL, result_metadata = '{}' WHERE cause = ?",

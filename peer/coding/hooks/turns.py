@@ -10,7 +10,7 @@ from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.hooks import BriefingSection, TurnHooks
 from peer.agents.turns.store import Cause, TurnStore
 from peer.home.local_peer import LocalPeer
-from peer.home.text import Row, TypedRow
+from peer.home.text import TypedRow
 from peer.home.untrusted import quote_untrusted
 
 if TYPE_CHECKING:
@@ -64,12 +64,6 @@ class CodingTurnHooks(TurnHooks):
         from peer.coding.tasks.dispatch.team_work import list_active_work
 
         return list_active_work(peer)
-
-    def describe_work(self, host: LocalPeer, subject: str) -> Row | None:
-        """Return the state, times and cost of a task, for the trace of its request."""
-        from peer.coding.tasks.turns.task_records import describe_task
-
-        return describe_task(host, subject)
 
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
         """Start a worker, because one that the turn had started would have ended with it."""

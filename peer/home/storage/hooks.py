@@ -16,6 +16,10 @@ class StorageHooks:
 
     needed_items_sql = ""
 
+    def has_work(self, db: Database) -> bool:
+        """Return whether the extension's `WorkKind` may have any row. Every tick asks this."""
+        return False
+
     def erase_item(self, db: Database, item_id: str) -> None:
         """Delete every copy of the content of an item that its author has erased."""
 

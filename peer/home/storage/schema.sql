@@ -116,6 +116,18 @@ CREATE TABLE assignment (
 );
 CREATE INDEX assignment_unsettled ON assignment (added_at) WHERE state NOT IN ('done', 'cancelled');
 
+-- The listings of tasks; see `peer.agents.requests.listings`. A changed one gets a new row id.
+CREATE TABLE listing (
+    row_id      INTEGER PRIMARY KEY AUTOINCREMENT,
+    id          TEXT NOT NULL,
+    author      TEXT NOT NULL,  -- Empty for the local peer.
+    is_local    INTEGER NOT NULL,
+    finished_at INTEGER,  -- When it was stored as done or cancelled.
+    body        TEXT NOT NULL,
+    UNIQUE (id, is_local)
+);
+CREATE INDEX listing_finished ON listing (finished_at);
+
 -- The messages that the user has read here (`is_local`), or read or answered on another machine.
 CREATE TABLE inbox_mark (
     row_id      INTEGER PRIMARY KEY,

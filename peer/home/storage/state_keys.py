@@ -164,6 +164,9 @@ BRIDGE_ROUTES = KeyFamily(TextKey, "bridge_routes")  # Each as `LINK>CLUSTER`.
 RECEIVED_CHANGES = BytesKey("received_changes")  # A digest, until a tick removes their files.
 INBOX_STAMP = TextKey("inbox_stamp")  # For sharing the inbox with the user's other machines.
 INBOX_CURSOR = KeyFamily(TextKey, "inbox_cursor")  # By machine: a stamp and three row ids.
+LISTING_CURSOR = KeyFamily(TextKey, "listing_cursor")  # By machine: a stamp and a row id.
+LISTED_UNTIL = IntKey("listed_until")  # The tasks that finished before this time are listed.
+SENDS_NO_LISTINGS = KeyFamily(IntKey, "sends_no_listings")  # A flag, by member.
 
 # Owned by peer.trust.governance.
 ROSTER_CACHE = TextKey("roster_cache")  # Deleted whenever a document is stored.

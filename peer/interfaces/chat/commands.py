@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from difflib import get_close_matches
 
+from peer.agents.requests.board import load_board
 from peer.agents.status import AgentSummary, list_agents
 from peer.bus.mail.replies import send_reply
 from peer.bus.mail.sender import find_message
@@ -30,7 +31,7 @@ from soma_protocol.messages import ControlAction
 _OWN_COMMANDS = {
     "/ask": ("AGENT [TEXT]", "Talk to another agent."),
     "/status": ("", "Show what needs you, and your agents."),
-    "/requests": (ARGUMENTS, "Show the open requests, or cancel or retry one."),
+    "/requests": (ARGUMENTS, "Show the open requests and tasks, or cancel or retry one."),
     "/approve": ("[ID ...]", "Show the approvals that wait, to decide several at once."),
     "/rules": ("[AGENT]", "Show what agents may change unasked, or revoke it."),
     "/cancel": ("[AGENT]", "End the current turn of all agents, or of one."),
@@ -218,8 +219,15 @@ def _control(chat: Chat, action: ControlAction, names: list[str]) -> str:
     if action == "pause" and any(each.is_applied or each.order_id for each in outcomes):
         lines.append("Continue with /resume.")
     if action != "resume" and not names:
-        lines += filter(None, (hooks.describe_work(chat.peer) for hooks in list_hooks(ChatHooks)))
+        lines += filter(None, [_describe_open_tasks(chat)])
     return "\n".join(lines)
+
+
+def _describe_open_tasks(chat: Chat) -> str:
+    """Return a sentence on the tasks of all machines, which go on when the agents stop, or ""."""
+    count = sum(task.state != "failed" for task in load_board(chat.peer, kind="task").requests)
+    subject = format_count(count, "task is", "tasks are")
+    return f"{subject} still open; see /requests." if count else ""
 
 
 def _format_status(chat: Chat) -> str:
@@ -234,7 +242,7 @@ def _format_status(chat: Chat) -> str:
     if omitted := lines[_MAX_STATUS_ITEMS:]:
         lines[_MAX_STATUS_ITEMS:] = [f"and {len(omitted)} more; see `peer status attention`"]
     sections = ["\n".join(lines), *map(_describe_agent, list_agents(chat.peer))]
-    sections += [hooks.describe_work(chat.peer) for hooks in list_hooks(ChatHooks)]
+    sections.append(_describe_open_tasks(chat))
     if agent := chat.load().agent:
         sections.append(f"You last wrote to {agent}.")
     return "\n\n".join(filter(None, sections)) or "You have no agent."

@@ -44,7 +44,7 @@ def list_requests(
     include_finished: Annotated[bool, Param("--all")] = False,
     goal: Annotated[str, Param(metavar="ID")] = "",
 ) -> Result[Sequence[RequestSummary]]:
-    """List the open and failed requests of all your machines.
+    """List the open and failed requests and tasks of all your machines.
 
     Note: Each says what it waits for. An agent sees its own requests, and those that it has
     started.
@@ -237,14 +237,14 @@ def _format_board(requests: Sequence[RequestSummary]) -> Iterator[str]:
 
 def _format_entry(request: RequestSummary, indent: str) -> Iterator[str]:
     state = "cancelling" if request.is_cancelling else request.state
-    title = output.sanitize_line(f"{request.agent}: {request.title}")
+    title = output.sanitize_line(f"{request.server}: {request.title}")
     line = f"{indent}{output.sanitize_line(request.id[: output.ID_CHARS])}  {state:<9}  {title}"
     yield truncate_line(line, output.get_terminal_width() or _WIDTH)
     yield from _format_waits(request, indent + " " * (output.ID_CHARS + 2))
 
 
 def _format_waits(request: RequestSummary, indent: str) -> Iterator[str]:
-    texts = [request.reason] if request.reason else []
+    texts = [text for text in (request.reason, request.age_text) if text]
     texts += (
         f"waits for {describe_wait(wait)}, since {format_minute(wait.since)} UTC"
         for wait in request.waiting_for

@@ -51,7 +51,15 @@ from soma_protocol.names import get_worker_pool
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
+    from peer.agents.requests.kinds import Board
     from peer.membership.stewards.applicants import Applicant
+_MAX_REMOTE_TASKS = 5
+_TASK_NEEDS = {
+    "answer": "needs your answer",
+    "review": "needs your review",
+    "merge": "is ready to merge",
+    "repair": "has failed or cannot start",
+}
 _ROTATE = "a steward must run `peer steward rotate --cluster-key`"
 _RENEW = "a steward must renew the delegation (`peer steward delegate --help`)"
 
@@ -124,6 +132,7 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool, offline: bool) -> Itera
     yield from list_approval_items(peer)
     yield from list_direct_questions(peer, summarize=summarize)
     yield from list_agent_messages(peer)
+    yield from _list_remote_task_items(peer, summarize=summarize)
     for hooks in list_hooks(ViewHooks):
         yield from hooks.list_action_items(peer, summarize=summarize)
     problems = [
@@ -143,6 +152,38 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool, offline: bool) -> Itera
         text, remedy = describe_ignored_sections(ignored)
         subject = " ".join(ignored)
         yield make_action_item(peer, "ignored_settings", subject, text, remedy, severity="warn")
+
+
+def list_remote_tasks(peer: LocalPeer, *, include_finished: bool = False) -> Board:
+    """Return the listed tasks of the user's other machines that are open or have failed, or all."""
+    from peer.agents.requests.kinds import Board, Selection
+    from peer.agents.requests.listings import add_listed_tasks
+
+    board = add_listed_tasks(peer, Board([], []), Selection((), 0 if include_finished else None))
+    rows = [row for row in board.requests if include_finished or not row.is_finished]
+    return Board(sorted(rows, key=lambda row: row.created_at), board.gaps)
+
+
+def _list_remote_task_items(peer: LocalPeer, *, summarize: bool) -> Iterator[ActionItem]:
+    """Yield other machines' tasks that need the user. None is critical: their holders notify."""
+    if not peer.home.db.read_cached("SELECT 1 FROM listing WHERE finished_at IS NULL LIMIT 1"):
+        return
+    rows = [row for row in list_remote_tasks(peer).requests if row.needs]
+    shown = rows[:_MAX_REMOTE_TASKS] if summarize and rows[_MAX_REMOTE_TASKS + 1 :] else rows
+    for row in shown:
+        short_id = row.id[:8]
+        text = f"task {short_id} on {row.holder} {_TASK_NEEDS[row.needs or 'repair']}"
+        text += f" ({row.age_text})" if row.as_of else ""
+        text += "" if peer.caller.is_agent else f": {one_line(row.title, 60)}"
+        remedy = f"read it with `peer request show {short_id}`"
+        if row.needs == "merge":
+            remedy = f"on {row.holder}, run `peer task diff {short_id}`, which names the next step"
+        item = make_action_item(peer, "remote_task", short_id, text, remedy, severity="warn")
+        yield replace(item, since=row.updated_at)
+    if omitted := len(rows) - len(shown):
+        text = f"{omitted} more tasks on your other machines need you"
+        remedy = "list them with `peer request list`"
+        yield make_action_item(peer, "remote_task", "", text, remedy, severity="warn")
 
 
 def _list_failed_tick(peer: LocalPeer) -> Iterator[ActionItem]:

@@ -15,6 +15,8 @@ from itertools import chain
 from peer.agents.peers import iter_hosted_agents
 from peer.agents.replication.copies import view_copy
 from peer.agents.replication.status import find_current_copy
+from peer.agents.requests.board import load_board
+from peer.agents.requests.records import list_own_agents
 from peer.agents.routines.store import RoutineStore
 from peer.agents.status import AgentSummary
 from peer.agents.turns.outcomes import is_recalled
@@ -69,7 +71,7 @@ def _describe_work(peer: LocalPeer, agent: AgentSummary, now_ms: int, *, offline
         return ""
     if _has_due_routine(peer, agent.name, now_ms):
         return f"a routine of {agent.name} is due"
-    if agent.waiting_messages or _has_undelivered_mail(peer, agent.name, offline=offline):
+    if _has_waiting_mail(peer, agent, offline=offline):
         return f"a message waits for {agent.name}"
     return f"{agent.name} was answering" if last_state == "busy" and agent.open_questions else ""
 
@@ -89,9 +91,17 @@ def _has_due_routine(peer: LocalPeer, name: str, now_ms: int) -> bool:
     return False
 
 
-def _has_undelivered_mail(peer: LocalPeer, name: str, *, offline: bool) -> bool:
-    """Look in the local outboxes, and in the shared folder for the mail of other machines."""
-    others = set(get_authorization(peer).active_members)
+def _has_waiting_mail(peer: LocalPeer, agent: AgentSummary, *, offline: bool) -> bool:
+    """Look on the board, and for other mail in the local outboxes and the shared folder."""
+    name = agent.name
+    requests = load_board(peer, agent=name, kind="request").requests
+    if any(each.state == "queued" and not each.is_cancelling for each in requests):
+        return True
+    if agent.waiting_messages > sum(each.is_cancelling for each in requests):
+        return True
+    # A page may hold only a cancelled step and its cancellation, which its author's copy shows.
+    copied = (each for each in list_own_agents(peer) if find_current_copy(peer, each))
+    others = set(get_authorization(peer).active_members).difference(copied)
     for sender in chain([peer], iter_hosted_agents(peer)):
         others.discard(sender.name)
         if any(

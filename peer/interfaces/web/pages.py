@@ -154,7 +154,7 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
         page.values,
         title=page.title,
         menu_item=page.menu_item,
-        menu=_build_menu(has_agents=bool(agents)),
+        menu=_build_menu(),
         form_result=form_result,
         cluster=peer.identity.cluster,
         peer_name=peer.name,
@@ -211,10 +211,10 @@ def _list_templates(place: str) -> list[str]:
     return [page_set.parts[place] for page_set in list_page_sets() if place in page_set.parts]
 
 
-def _build_menu(*, has_agents: bool) -> list[tuple[str, str]]:
+def _build_menu() -> list[tuple[str, str]]:
     return [
         ("/", "Team"),
-        *([("/requests", "Requests")] if has_agents else []),
+        ("/requests", "Requests"),
         ("/messages", "Messages"),
         *(entry for page_set in list_page_sets() for entry in page_set.menu),
         ("/knowledge", "Knowledge"),

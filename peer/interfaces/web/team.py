@@ -39,6 +39,7 @@ _ITEM_LINKS = {
     "agent_message": ("/messages/{}", "Read"),
     "failed_call": ("/messages/{}", "Read"),
     "failed_request": ("/requests", "Review"),
+    "remote_task": ("/requests/{}", "Open"),
     "unserved_request": ("/requests/{}", "Review"),
 }
 

@@ -29,8 +29,10 @@ from peer.bus.health.alerts import run_self_checks
 from peer.bus.health.liveness import update_liveness
 from peer.home import lock
 from peer.home.agent_facts import is_agent_home, is_handover_due
+from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.storage.hooks import StorageHooks
 from peer.home.storage.join_files import is_joining
 from peer.home.storage.mail.inbox import InboxStore
 from peer.home.tick_report import TickReport
@@ -390,6 +392,20 @@ def _queue_copies(tick: Tick) -> None:
             state.put(state_keys.COPY_STAMP, stamp)
 
 
+def _may_have_listings(tick: Tick) -> bool:
+    db = tick.peer.home.db
+    if is_agent_home(tick.peer.home) or len(list_inbox_machines(tick.peer)) < 2:
+        return False
+    has_work = any(hooks.has_work(db) for hooks in list_hooks(StorageHooks))
+    return has_work or bool(tick.peer.home.state.get(state_keys.LISTED_UNTIL))
+
+
+def _send_listings(tick: Tick) -> None:
+    from peer.agents.requests.listings import send_task_listings
+
+    send_task_listings(tick.peer)
+
+
 def _share_inbox(tick: Tick) -> None:
     """Update the inbox on the user's other machines if it or they may have changed."""
     peer, home = tick.peer, tick.peer.home
@@ -589,6 +605,7 @@ _PHASES = (
     ),
     Job("causes", _update_agent, lambda tick: is_agent_home(tick.peer.home), acts=False),
     Job("assignments", lambda tick: update_assignments(tick.peer), in_pools=False),
+    Job("listings", _send_listings, _may_have_listings, in_pools=False),
     Job("inbox", _share_inbox, in_pools=False),
     Job("pages, receipts and heartbeat", _write_results, acts=False),
     Job("erasures", _finish_erasures, acts=False),

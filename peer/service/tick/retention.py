@@ -82,6 +82,10 @@ def apply_retention(tick: Tick) -> None:
         report.problems.append(f"deleted {unread} messages that were still unread after a year")
     from peer.service.tick.engines import ENGINE_JOBS
 
+    if peer.home.db.read_one("SELECT 1 FROM listing LIMIT 1"):
+        from peer.agents.requests.listings import prune_listings
+
+        prune_listings(peer)
     tick.run_jobs(ENGINE_JOBS)
     tick.run_stage("retention")
 

@@ -70,9 +70,10 @@ def test_cancelled_step_takes_the_later_ones_along_and_all_texts_stay_true(agenc
     agency.run_until(lambda: count_reports(agency))
     agency.run(2)
 
-    status = agency.machines["server"]("status", "--json").stdout
-    assert "studio" in status
-    assert "a message waits" not in status
+    for machine in ("server", "kay"):
+        status = agency.machines[machine]("status", "--json").stdout
+        assert "studio has stopped" in status or "dead_peer" in status
+        assert "a message waits" not in status
     _, note, last = agency.prompts["boss"]
     assert f"come `after` {research}, which is done. Your request {page} comes after it." in note
     assert f"Your request {deploy} comes after it." in note

@@ -89,7 +89,7 @@ def test_question_can_be_answered(shop: RepositoryPeer, web: WebClient) -> None:
 def test_task_form_submits_to_a_peer_or_a_squad(shop: RepositoryPeer, web: WebClient) -> None:
     shop.cli("squad", "add", "dev", "scout")
     shop.cli("tick", "--all")
-    page = web.get("/tasks")
+    page = web.get("/requests")
     for target, expected in (("peer:scout", ("scout", "")), ("squad:dev", ("", "dev"))):
         assert f'<option value="{target}">' in page
         web.post("/do", form=target, text="echo hello", target=target)
@@ -291,5 +291,5 @@ def test_only_the_submitter_is_offered_to_answer_return_or_merge(squad: RemoteSq
         web = WebClient(squad.shop.cli, name).log_in()
         assert [list_actions(web.get(f"/tasks/{task.id}")) for task in (done, asking)] == expected
         assert ("merge" in list_actions(web.get("/merge"))) == (name == "core")
-        assert done.id in web.get("/tasks")
+        assert done.id in web.get("/requests")
     assert list_actions(submitter.post(f"/tasks/{asking.id}/answer", form="a", text="B")) == set()

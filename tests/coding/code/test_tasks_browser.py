@@ -66,7 +66,7 @@ def test_user_reviews_comments_answers_and_merges_the_tasks_of_other_peers(
     gate = tmp_path / "gate"
     price, currency = submit_reviewed_tasks(squad, gate)
     with open_dashboard(shop.cli, "core") as browser:
-        browser.visit("/tasks")
+        browser.visit("/requests")
         browser.check_layout("review-list")
         browser.visit(f"/tasks/{price.id}")
         request_another_price(browser)
@@ -99,7 +99,7 @@ def test_user_reviews_comments_answers_and_merges_the_tasks_of_other_peers(
 
 def test_dashboard_task_view_updates_live_until_the_task_is_done(tmp_path: Path) -> None:
     with open_dashboard(make_network(tmp_path), "core") as browser:
-        browser.visit("/tasks")
+        browser.visit("/requests")
         browser.check_layout("tasks")
         browser.find("body").send_keys("/")  # This key focuses the task field.
         browser.driver.switch_to.active_element.send_keys("sleep 1 second")

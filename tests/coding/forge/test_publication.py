@@ -331,7 +331,7 @@ def test_dashboard_releases_a_held_result_and_links_its_request(
     page = web.get(path)
     assert f'href="{url}"' in page
     assert 'action="/merge"' not in page
-    assert task.id in web.get("/tasks")
+    assert task.id in web.get("/requests")
 
 
 def test_rebuild_on_a_private_commit_publishes_nothing(shop: RepositoryPeer, host: Host) -> None:

@@ -34,7 +34,7 @@ def get_task_state(cli: PeerCli, task_id: str) -> str:
 @pytest.mark.integration
 def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebClient) -> None:
     assert 'id="work"' not in kay.get("/")
-    page = kay.get("/tasks")
+    page = kay.get("/requests")
     form_id = kay.find_form_id(page, "/do")
     for _ in range(2):  # Simulate a double click.
         body = kay.post("/do", form=form_id, text="echo once")
@@ -57,7 +57,7 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     kay.post(f"/tasks/{later}/retry", form="e")
     assert get_task_state(cli, later) == "scheduled"
     kay.post(f"/tasks/{later}/cancel", form="f")
-    assert "echo" in kay.get("/tasks")
+    assert "echo" in kay.get("/requests?view=finished")
     assert "$0.00 today" in kay.get("/spending")
     kay.post("/do", 403, form="g", text="an agent would have to do this")
 

@@ -122,7 +122,7 @@ def build_merge_page(peer: Peer, request: PageRequest) -> Page:
     values: Row = {"results": [], "changes": None, "left_out": ()}
     if run and run.state == "running":
         title = f"Merging {format_count(len(run.selection.split()), 'task')}…"
-        return Page("merge.html", "Tasks", title, values | {"run": run})
+        return Page("merge.html", "Requests", title, values | {"run": run})
     refresh_results(peer.local)
     values |= _review_tasks(peer, request.query.get("tasks", "").split())
     if run and not _is_worth_showing(peer, run, request):
@@ -135,7 +135,7 @@ def build_merge_page(peer: Peer, request: PageRequest) -> Page:
         title = "No task can be merged yet."
     else:
         title = "Nothing is waiting to be merged."
-    return Page("merge.html", "Tasks", title, values | {"run": run})
+    return Page("merge.html", "Requests", title, values | {"run": run})
 
 
 def _is_worth_showing(peer: Peer, run: MergeRun, request: PageRequest) -> bool:
@@ -241,7 +241,7 @@ def _describe_outcome(outcome: MergeOutcome) -> str:
 
 def start_rebase(peer: Peer, form: Form) -> FormResult:
     """Handle the form of `peer task rebase`, and forget a failed merge."""
-    result = submit_form(peer, {**form, "next": "/tasks"}, "task/rebase")
+    result = submit_form(peer, {**form, "next": "/requests"}, "task/rebase")
     if (run := load_merge_run(peer)) and run.state == "failed":
         _store_merge_run(peer, run._replace(selection=""))
     return result

@@ -21,3 +21,11 @@ class BoardStore(TaskStore):
         """Return the tasks that have finished at or after a Unix time."""
         finished = "(state = 'done' OR state = 'failed' OR state = 'cancelled')"
         return self._select(f"{finished} AND since_ms >= ?", since_ms)
+
+    def list_unmerged_of_others(self) -> list[Task]:
+        """Return the other peers' tasks that were coordinated here, and wait to be merged."""
+        return self._select(
+            "state = 'done' AND submitter <> '' AND coordinator = '' AND json_extract(code,"
+            " '$.landed[0]') IS NOT NULL AND json_extract(code, '$.merged') IS NOT 1",
+            cached=True,
+        )

@@ -8,7 +8,6 @@ from contextlib import closing
 
 from peer.agents.definition.config import load_agent_config
 from peer.coding.tasks.storage.rows import Task
-from peer.coding.tasks.storage.store import TaskStore
 from peer.engines.sandbox.registries import ALL_REGISTRIES
 from peer.home.agent_facts import (
     get_agent_directory,
@@ -17,27 +16,6 @@ from peer.home.agent_facts import (
 )
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import open_home_in
-from peer.home.text import Row
-from soma_protocol.errors import NotFoundError, UsageError
-
-
-def describe_task(host: LocalPeer, task_id: str) -> Row | None:
-    """Return the fields of a task's `Span`, or None if the machine does not have the task."""
-    try:
-        task = host.home[TaskStore].get(task_id)
-    except NotFoundError, UsageError:
-        return None
-    tokens, micro_usd, charge = host.home[TaskStore].sum_task_usage(task)
-    has_ended = task.state in ("done", "failed", "cancelled")
-    return {
-        "state": task.state if has_ended or task.state == "running" else "waiting",
-        "result": task.result or "",
-        "start_ms": task.added_at,
-        "end_ms": task.since_ms if has_ended else None,
-        "tokens": tokens,
-        "cost": micro_usd / 1e6,
-        "has_unknown_cost": charge > 0,
-    }
 
 
 def find_agent_folder(host: LocalPeer, name: str) -> str | None:

@@ -20,7 +20,7 @@ from peer.agents.requests.kinds import (
     format_time,
 )
 from peer.agents.turns.store import TurnStore
-from peer.coding.tasks.lifecycle.evidence import qualify_state
+from peer.coding.tasks.lifecycle.evidence import derive_evidence, describe_evidence, qualify_state
 from peer.coding.tasks.lifecycle.merge_records import find_pull_request, is_stranded
 from peer.coding.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.coding.tasks.policy.provenance import may_show_task
@@ -28,15 +28,22 @@ from peer.coding.tasks.progress.assess import assess_tasks
 from peer.coding.tasks.storage.board import BoardStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.task_secrets import open_detector
 from peer.coding.tasks.views.results import is_unmerged, list_open_results, needs_acceptance
-from peer.coding.tasks.views.tasks import get_displayed_state, is_hidden_task, name_peer
+from peer.coding.tasks.views.tasks import (
+    describe_agent,
+    get_displayed_state,
+    is_hidden_task,
+    name_peer,
+)
+from peer.coding.tasks.wire.tasks import SHELL
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
+from peer.knowledge.insights.team_work import extract_title
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import list_own_machines
 
-_TITLE_CHARS = 120
 _REASON_CHARS = 240
 _REVISIONS_PER_TERM = 1 << 24
 
@@ -64,7 +71,11 @@ def _select(host: LocalPeer, selection: Selection) -> list[Task]:
     if selection.prefixes:
         tasks = [task for prefix in selection.prefixes for task in store.list_by_prefix(prefix)]
     else:
-        tasks = [*store.list_unsettled(), *list_open_results(host)]
+        tasks = [
+            *store.list_unsettled(),
+            *list_open_results(host),
+            *store.list_unmerged_of_others(),
+        ]
         tasks += [task for task in store.list_handoffs() if task.is_open_handoff]
         if selection.since_ms is not None:
             tasks += store.list_finished_since(selection.since_ms)
@@ -73,7 +84,12 @@ def _select(host: LocalPeer, selection: Selection) -> list[Task]:
 
 def _describe_tasks(host: LocalPeer, tasks: list[Task]) -> Iterator[RequestSummary]:
     store = host.home[TaskStore]
-    progress = assess_tasks(host, [task for task in tasks if not task.is_finished])
+    unfinished = [task for task in tasks if not task.is_finished]
+    progress = assess_tasks(host, unfinished)
+    # One task of each repository is enough for the secrets in that.
+    mask = open_detector(
+        host, *unfinished, *{task.options.repo: task for task in tasks}.values()
+    ).mask
     goals = [goal.id for goal in get_authorization(host).policy.goals]
     machines = {host.name, *list_own_machines(host)}
     for task in tasks:
@@ -84,25 +100,33 @@ def _describe_tasks(host: LocalPeer, tasks: list[Task]) -> Iterator[RequestSumma
             status = status._replace(reason=f"{label}: {assessed.reason}")
         if holder not in machines or task.pending_action not in (None, "tell", "merged"):
             status = status._replace(needs=None)
-        runs = store.list_runs(task)
+        usage = store.sum_task_usage(task)
+        is_coordinated_apart = task.coordinator != task.submitter and task.state != "submitted"
         yield RequestSummary(
             id=task.id,
             kind="task",
             holder=holder,
             agent=task.origin.turn_agent,
             sender=task.origin.turn_agent or holder,
-            title=one_line(task.text[: 4 * _TITLE_CHARS] or task.method, _TITLE_CHARS),
+            title=": ".join(
+                filter(None, [task.name, extract_title(task.text or task.method, mask)])
+            ),
             state=status.state,
             created_at=format_time(task.added_at),
             updated_at=format_time(task.since_ms),
             parent=task.cause if task.cause and store.exists(task.cause) else None,
             waiting_for=tuple(_list_waits(host, task)),
-            reason=one_line(status.reason, _REASON_CHARS),
+            reason=one_line(mask(status.reason), _REASON_CHARS),
             needs=status.needs,
             goal=next((label for label in task.options.labels if label in goals), None),
             priority=task.priority,
-            cost=sum(run.micro_usd for run in runs) / 1e6,
-            has_unknown_cost=any(run.charge for run in runs),
+            cost=usage.micro_usd / 1e6,
+            tokens=usage.tokens,
+            has_unknown_cost=usage.charge > 0,
+            attempt=task.attempt,
+            coordinator=name_peer(host, task.coordinator) if is_coordinated_apart else "",
+            # Commands and subtasks are not announced to the cluster either.
+            is_private=task.options.private or bool(task.cause) or task.method == SHELL,
             is_cancelling=task.pending_action == "cancel" and task.state != "cancelled",
             version=_compute_version(task),
         )
@@ -124,6 +148,11 @@ def _derive_status(host: LocalPeer, task: Task, holder: str, *, is_users: bool) 
         return _Status("waiting", f"ready to be taken back on {holder}", "merge")
     if state == "done":
         return _describe_result(host, task, holder) if is_users else _Status("done")
+    if state in ("cancelled", "moved"):
+        return _Status("cancelled", reason)
+    if state == "running":
+        runner = describe_agent(host, task) or host.short_name(task.assignee or host.address)
+        return _Status("running", f"run by {runner}")
     if state == "needs_input" and is_paused_by_baseline(task):
         return _Status("waiting", f"it cannot start: {reason}", "repair")
     person = "your" if is_users else "its submitter's"
@@ -133,14 +162,13 @@ def _derive_status(host: LocalPeer, task: Task, holder: str, *, is_users: bool) 
         "scheduled": _Status("waiting"),
         "waiting": _Status("waiting" if is_blocked else "queued", reason),
         "open": _Status("queued", reason),
-        "running": _Status("running", f"on {host.short_name(task.assignee or host.address)}"),
         "merging": _Status("running", "checking"),
         "reviewing": _Status("running", "with its reviewer"),
         "needs_input": _Status("waiting", f"it needs {person} answer", "answer"),
         "review": _Status("waiting", qualify_state(task, f"it needs {person} review"), "review"),
         # A task that has failed with its dependency is retried with it.
         "failed": _Status("failed", reason, None if task.open_dependencies else "repair"),
-    }.get(state, _Status("cancelled", reason))
+    }[state]
 
 
 def _describe_result(host: LocalPeer, task: Task, holder: str) -> _Status:
@@ -152,10 +180,10 @@ def _describe_result(host: LocalPeer, task: Task, holder: str) -> _Status:
     if needs_acceptance(host, task):
         return _Status("waiting", qualify_state(task, f"ready to accept on {holder}"), "review")
     if not is_unmerged(task):
-        return _Status("done")
+        return _Status("done", describe_evidence(kind) if (kind := derive_evidence(task)) else "")
     if (pull_request := find_pull_request(host, task)) and not pull_request.is_behind:
         return _Status("waiting", "its pull request waits to be merged")
-    return _Status("waiting", f"ready to merge on {holder}", "merge")
+    return _Status("waiting", qualify_state(task, f"ready to merge on {holder}"), "merge")
 
 
 def _list_waits(host: LocalPeer, task: Task) -> Iterator[Wait]:

@@ -65,7 +65,7 @@ def describe_task(peer: Peer, task: TaskSummary, result_id: str) -> Page:
         "name_task": partial(name_task, peer),
     }
     title = one_line(task.text.strip().partition("\n")[0] or task.method, _MAX_TITLE_CHARS)
-    return Page("task.html", "Tasks", title, values)
+    return Page("task.html", "Requests", title, values)
 
 
 def _list_buttons(peer: Peer, task: TaskSummary) -> tuple[str, ...]:

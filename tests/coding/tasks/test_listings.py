@@ -1,0 +1,197 @@
+"""Each of a user's machines shows the tasks of the others."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.agents.requests.board import find_request, load_board
+from peer.agents.requests.listings import KEEP_DAYS
+from peer.bus.delivery import write_heartbeat
+from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
+from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.worker.loop import run_slot
+from peer.interfaces.request_commands import run_requests_command
+from peer.interfaces.views.action_items import list_action_items
+from soma_protocol.errors import NotFoundError
+from soma_protocol.messages import ListedTask, Listing
+from soma_protocol.records import replace
+from tests.support.homes import tasks as homes
+from tests.support.network import Network
+from tests.support.tasks.commands import accept_result, cancel_task
+from tests.support.tasks.network import make_squad_network, run_ready_tasks
+from tests.support.tasks.night import ALL, SERVERS, night
+from tests.support.tasks.submit import add_task
+
+__all__ = ["night"]
+MINUTE = 1 / 60
+
+
+def list_rows(peer, **options):
+    return [(row.title, row.state) for row in load_board(peer, **options).requests]
+
+
+def add_local(peer, text, **options):
+    return add_task(peer, text, options=TaskOptions(on=peer.name, **options))
+
+
+def make_pair(network):
+    """Make scout a machine of kay. core belongs to another user."""
+    network.roles = {"kay": ("owner", "squad/kay"), "scout": ("squad/kay",)}
+    network.sign_roster(network.members())
+    network.run_rounds(2)
+    return network
+
+
+def test_task_is_followed_on_the_other_machines_until_it_is_merged(night):
+    """BOARD-1, BOARD-3."""
+    laptop, server = night["kay"], night["scout"]
+    night.configure("kay", "webhook")
+    night.run(*ALL)
+    task = add_local(server, "Raise the price.\n\nIt is in price.txt.")
+    night.run("scout", "kay", minutes=1)
+    assert list_rows(laptop) == [("Raise the price.", "queued")]
+
+    night.running = "scout"
+    run_slot(server, 0, lambda *_: AttemptOutcome(question="To which price?"))
+    night.run(*ALL)
+    row = find_request(laptop, task.id[:6])
+    assert (row.kind, row.holder, row.state, row.needs) == ("task", "scout", "waiting", "answer")
+    [item] = (item for item in list_action_items(laptop) if item.needs_user)
+    assert item.text == f"task {task.id[:8]} on scout needs your answer: Raise the price."
+    assert night.list_senders(task.id[:8]) == ["scout"]
+    assert f"{task.id[:8]} waiting · task on scout" in run_requests_command(laptop, "")
+
+    homes.update_task(server, task, state="done")
+    homes.update_task_code(server, task, landed=("a" * 40,))
+    homes.set_task_options(server, task, check="true")
+    night.run("scout", "kay", minutes=1)
+    assert list_rows(laptop) == [("Raise the price.", "waiting")]
+    assert " on scout" in find_request(laptop, task.id).reason
+
+    homes.update_task_code(server, task, landed=("a" * 40,), merged=True)
+    night.run("scout", "kay", minutes=1)
+    assert list_rows(laptop) == []
+    assert list_rows(laptop, include_finished=True) == [("Raise the price.", "done")]
+    assert not any(item.needs_user for item in list_action_items(laptop))
+
+
+def test_coordinator_lists_a_task_while_its_holder_sleeps_and_the_newer_version_stays(night):
+    """BOARD-2."""
+    task = night.submit(on="scout", review=True)
+    night.run(*SERVERS, work=True)
+    assert find_request(night["core"], task.id).needs == "review"
+    assert find_request(night["core"], task.id).holder == "kay"
+
+    stale = ListedTask(holder="kay", version=0, created_at=1, updated_at=1)
+    night.network.send("kay", "core", Listing(request=task.id, state="queued", text="", task=stale))
+    night.run("core", minutes=1)
+    assert find_request(night["core"], task.id).needs == "review"
+
+    night.run(*ALL)
+    accept_result(night["kay"], task.id)
+    night.run(*ALL)
+    assert [list_rows(night[name]) for name in ALL] == [[], [], []]
+
+
+def test_row_of_a_silent_machine_shows_its_age_and_is_dropped_with_a_lost_home(night):
+    """BOARD-3."""
+    task = add_local(night["scout"], "Count.")
+    backup = night.network.backup("core")
+    add_local(night["core"], "Forgotten.")
+    night.run(*ALL)
+    assert find_request(night["kay"], task.id).as_of is None
+    night.network.restart("core", backup)
+    night.network.repair("core")
+    night.run("kay", "core", minutes=30)
+    assert list_rows(night["kay"]) == [("Count.", "queued")]
+    assert "- as of " in run_requests_command(night["kay"], "")
+
+
+@pytest.mark.parametrize("days", [7, 2 * KEEP_DAYS + 5])
+def test_machine_that_was_off_catches_up_and_old_listings_are_pruned(days):
+    """BOARD-1, BOARD-4."""
+    network = make_pair(make_squad_network())
+    laptop, server = network.peers["kay"], network.peers["scout"]
+    first = add_local(server, "First.", every="0 0 29 2 *")
+    network.run_rounds(2)
+    cancel_task(server, first.id)
+    add_local(server, "Second.", every="0 0 29 2 *")
+    network.run_rounds(days, hours=24, only=["scout"])
+    network.run_rounds(4, hours=MINUTE)
+    assert list_rows(laptop) == [("Second.", "waiting")]
+    assert find_request(laptop, first.id).state == "cancelled"
+    network.run_rounds(KEEP_DAYS + 2, hours=24)
+    assert list_rows(laptop, include_finished=True) == [("Second.", "waiting")]
+
+
+def test_new_machine_gets_one_page_and_idle_ticks_write_nothing():
+    """BOARD-1."""
+    network = make_squad_network()
+    server = network.peers["scout"]
+    add_local(server, "Quick.")
+    run_ready_tasks(server)
+    for number in range(20):
+        add_local(server, f"Task {number}.", every="0 0 29 2 *")
+    network.run_rounds(2)
+    assert list_rows(network.peers["kay"], include_finished=True) == []
+    network.roles = {"kay": ("owner", "squad/kay"), "scout": ("squad/kay",)}
+    network.sign_roster(network.members())
+    network.tick("scout")
+    assert network.count_open_pages("scout", "kay") == 1
+    assert network.run_until_idle()
+    assert len(list_rows(network.peers["kay"], include_finished=True)) == 21
+    assert network.record_round_writes() == []
+
+
+def test_failure_with_control_characters_is_listed(night):
+    task = add_local(night["scout"], "Paint \x1b[31mred.")
+    homes.update_task(night["scout"], task, state="failed", reason="\x1b[31mno\x00 paint")
+    night.run(*ALL, minutes=2)
+    assert find_request(night["kay"], task.id).needs == "repair"
+
+
+def test_other_users_get_no_listing_and_cannot_plant_one():
+    """BOARD-1."""
+    network = make_pair(make_squad_network())
+    task = add_local(network.peers["scout"], "Mine.", every="0 0 29 2 *")
+    network.run_rounds(2)
+    assert homes.list_received(network.peers["core"], "listing") == []
+    for task_id, holder in ((task.id, "scout"), ("a" * 26, "core")):
+        forged = ListedTask(holder=holder, version=1 << 40, created_at=1, updated_at=1)
+        network.send("core", "kay", Listing(request=task_id, state="failed", text="", task=forged))
+    network.run_rounds(2)
+    assert list_rows(network.peers["kay"]) == [("Mine.", "waiting")]
+    with pytest.raises(NotFoundError):
+        find_request(network.peers["core"], task.id)
+
+
+def test_private_title_stays_out_of_an_unencrypted_folder():
+    """BOARD-4."""
+    network = Network(("kay", "scout"), encrypted=False)
+    network.sign_charter()
+    make_pair(network)
+    for text, is_private in (("Dismiss Bob.", True), ("Fix the footer.", False)):
+        options = TaskOptions(private=is_private)
+        task_id = "ab"[is_private] * 26
+        homes.add_task(network.peers["scout"], task_id, text, network.clock.wall_ms(), options)
+    network.tick("scout")
+    files = b"".join(map(network.read_file, network.list_files()))
+    assert b"Fix the footer." in files
+    assert b"Dismiss" not in files
+    network.tick("kay")
+    assert find_request(network.peers["kay"], "b" * 26).state == "queued"
+
+
+def test_machine_that_sends_no_listings_is_named_as_a_gap(monkeypatch):
+    """BOARD-3, FORMAT-310."""
+    network = make_pair(make_squad_network())
+    assert load_board(network.peers["kay"]).gaps == []
+    build = write_heartbeat.Heartbeat
+    with monkeypatch.context() as patch:
+        old = lambda **fields: replace(build(**fields), lists_tasks=None)  # noqa: E731
+        patch.setattr(write_heartbeat, "Heartbeat", old)
+        network.run_rounds(2)
+    [gap] = load_board(network.peers["kay"]).gaps
+    assert "tasks of scout are missing" in gap
+    network.run_rounds(2)
+    assert load_board(network.peers["kay"]).gaps == []
