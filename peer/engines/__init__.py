@@ -5,6 +5,8 @@ programs     One directory for each: Claude Code, Codex, Gemini CLI, opencode, O
 interface    What every engine implements, and the driver that runs one.
 api, acp     The engine for model APIs, and the one for any agent that speaks ACP.
 ollama       Find a running Ollama, and notice when it has cut a prompt.
+chain        Try engines in order, for a turn or a task.
+supervisor   Follow one run of an engine, and record its session, usage and cooldown.
 selection    Choose an engine, by its login, its limits and its price.
 sandbox      Confine an engine's files, network and environment.
 environment  Record the user's shell, for all work in the background.

@@ -7,12 +7,14 @@ for that process, another one resumes the session. The supervisor also:
 - repeats the request after the agent's context was compacted;
 - starts a new session with the whole request if the one to resume is gone;
 - gives up a program that keeps retrying a failed request;
-- counts only the usage that earlier runs of the session have not recorded.
+- stores the run with the usage that earlier runs of the session have not recorded;
+- starts the engine's cooldown after an error, and ends it after a success.
 
 Only a program that reads its input while it works can be nudged or reminded. Every text passes
 through the engine's `escape_mentions` on its way to the program.
 
-A subclass supplies the request, its limits, the places where it records the run, and the outcome.
+A subclass supplies the request, its limits, the names under which the run is booked, and the
+outcome. `peer.engines.chain` decides which engine runs.
 """
 
 from __future__ import annotations
@@ -20,29 +22,39 @@ from __future__ import annotations
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Literal, NamedTuple, get_args
 from uuid import UUID
 
+from peer.engines.acp.engine import AcpEngine
+from peer.engines.chain import EngineFailure
 from peer.engines.interface.command import CommandEngine
 from peer.engines.interface.engine import (
     STUCK_NOTE,
-    Engine,
     EngineEvent,
     EngineRequest,
     ErrorKind,
     InterruptibleEngine,
     UsageWindow,
 )
-from peer.engines.interface.error_kinds import is_lost_session
+from peer.engines.interface.error_kinds import classify_message, is_lost_session, is_model_limit
 from peer.engines.interface.mentions import escape_quotations
 from peer.engines.interface.transcript import TranscriptEntry
 from peer.engines.interface.turn_progress import TurnProgress
 from peer.engines.json_fields import Json, clean_text, read_number, read_text
 from peer.engines.prices import compute_charge
-from peer.engines.selection.billing import load_price_list
-from peer.engines.selection.rate_limits import record_usage_windows
+from peer.engines.sandbox.refusals import RefusalFinder
+from peer.engines.selection import rate_limits
+from peer.engines.selection.billing import describe_api_keys, load_price_list
+from peer.engines.selection.candidate import Candidate
+from peer.engines.selection.engines import get_engine, select_engine_variables
+from peer.engines.selection.ranking import is_model_name
+from peer.engines.selection.status import clear_cooldown, format_cooldown_name, read_cooldown
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import TaskProcess
+from peer.home.storage.usage import RunUsage, UsageStore
+from peer.home.text import one_line
+from soma_protocol.errors import UsageError
 from soma_protocol.records import field_names, replace
 
 POLL_INTERVAL_S = 0.5
@@ -52,6 +64,7 @@ _COMPACTED = "Your context was compacted. Here is your task again; continue wher
 RunState = Literal["warm", "busy", "idle", "stuck", "compacted"]
 
 _MAX_WINDOWS = 10
+_MAX_ERROR_CHARS = 300
 _EMPTY_EVENT = EngineEvent()
 # A session's ID becomes an argument of the program, so it must not look like an option.
 _SESSION_ID = re.compile(r"(?!-)[ -~]{1,256}")
@@ -84,57 +97,74 @@ class EngineSupervisor[Outcome](ABC):
     """One run of an engine, which may span several processes.
 
     Attributes:
-        engine: The engine.
+        peer: The agent or the worker, whose home stores the run.
+        candidate: The engine's name and the requested model.
+        engine: That engine.
+        model: The model that it has reported, or else the requested one.
         session: The current session, with the usage of its earlier runs.
         is_resumed: Whether that session already exists.
+        run_id: The run's row in the table `run`, once it has started.
         tokens: The tokens of this run.
         micro_usd: Its known cost, in millionths of a dollar.
         charge: The part of a budget that its usage without a price has used up, in the same unit.
         awaits_cost: Whether all its tokens and time are charged, which ends with the first cost.
+        min_charge: The least charge in that case, unless the engine is paused or reached no model.
+        may_pause: Whether an error may start the engine's cooldown.
         progress: The state of the current process.
+        refusals: Finds the resources that its sandbox has refused.
     """
+
+    awaits_cost = may_pause = True
+    min_charge = 1  # However short a run was, its cost is not known to be zero.
+    refusals: RefusalFinder
 
     def __init__(
         self,
+        peer: LocalPeer,
         host: LocalPeer,
-        name: str,
-        engine: Engine,
+        candidate: Candidate,
         session: Session | None,
         timeouts: Timeouts,
     ) -> None:
         """Prepare the run.
 
         Args:
-            host: The peer that owns the engine's login.
-            name: The engine's name in that peer's settings.
-            engine: The engine.
+            peer: The agent or the worker.
+            host: The peer that owns the engine's login and keeps its cooldowns.
+            candidate: The engine's name in that peer's settings, and the model.
             session: The session to resume, or None for a new one.
             timeouts: The times for which to wait.
         """
+        self.peer = peer
         self._host = host
-        self._name = name
+        self.candidate = candidate
         self._clock = host.clock
         self._timeouts = timeouts
-        self.engine = engine
+        self.engine = get_engine(host, candidate.engine)
         self.session = session or self._create_session()
         self.is_resumed = session is not None
-        self.tokens = self.micro_usd = self.charge = 0
+        self._known_session_id = session.id if session else None  # It exists in the program.
+        self._saved_row: tuple[object, ...] = (self._known_session_id,)
+        self.model = candidate.model
+        self.run_id = self.tokens = self.micro_usd = self.charge = 0
         self._open_tool_calls = self._unpriced_tokens = 0
-        self.awaits_cost = True
         self.progress = TurnProgress(self._clock, accepts_notes=False)
         self._started_ms = self._last_output_ms = self._clock.monotonic_ms()
         self._state: RunState = "warm"
-        self._is_trusted = self._is_nudged = self._is_session_lost = False
+        self._is_trusted = self._is_nudged = self._has_acted = self._is_free = False
+        self._is_interrupted = False
+        names = candidate.engine, format_cooldown_name(*candidate)
+        self._earlier_cooldowns = {name: read_cooldown(host, name) for name in names}
 
     @abstractmethod
-    def build_request(self, prompt: str) -> EngineRequest:
-        """Return the request for the next process, in the current session."""
+    def describe_request(self) -> EngineRequest:
+        """Return the rights and limits of the next process, with its sandbox's environment."""
 
     @abstractmethod
     def start_process(
         self, request: EngineRequest, on_stderr: Callable[[str], None]
     ) -> TaskProcess:
-        """Launch the engine. An exception ends `supervise`."""
+        """Launch the engine, or raise `OSError` or `UsageError`."""
 
     @abstractmethod
     def restate_request(self, *, is_restart: bool) -> str:
@@ -145,16 +175,20 @@ class EngineSupervisor[Outcome](ABC):
         """Record an event. The session and the usage are already up to date."""
 
     @abstractmethod
-    def handle_stderr(self, line: str) -> None:
-        """Record a line of stderr."""
+    def write_log(self, text: str) -> None:
+        """Append a text to the log of the work."""
 
     @abstractmethod
-    def handle_state(self, state: RunState) -> None:
-        """Record a new lifecycle state."""
+    def mask_error(self, text: str) -> str:
+        """Remove the secrets from an engine's error, which a cooldown shows to other members."""
 
     @abstractmethod
-    def save_usage(self) -> None:
-        """Store the run's usage after its charge has risen."""
+    def start_run(self) -> int:
+        """Add the run's row inside a transaction, and return its ID."""
+
+    @abstractmethod
+    def end_run(self, result: Outcome | EngineFailure) -> None:
+        """Record the end of the run inside a transaction."""
 
     @abstractmethod
     def check_limits(self, idle_error: str) -> Outcome | None:
@@ -168,8 +202,28 @@ class EngineSupervisor[Outcome](ABC):
         """
 
     @abstractmethod
-    def build_outcome(self, event: EngineEvent) -> Outcome:
-        """Return the outcome of a process from its final event."""
+    def build_outcome(
+        self, event: EngineEvent, failure: EngineFailure | None
+    ) -> Outcome | EngineFailure:
+        """Return the outcome of a process, or a failure to let the next engine take over.
+
+        Args:
+            event: Its final event, with the kind of any error.
+            failure: The failure to return unless the work has ended regardless. It is None after
+                a success, and after an error that another engine would not avoid.
+        """
+
+    def find_login_command(self) -> str:
+        """Return the fix for a failed login."""
+        return self.engine.login_command
+
+    def handle_state(self, state: RunState) -> None:
+        """Record a new lifecycle state."""
+        return
+
+    def save_session(self, session: Session | None) -> None:
+        """Store any session with its total usage, in the transaction that stores the run's."""
+        return
 
     def check_cancellation(self, *, has_exited: bool) -> Outcome | None:
         """Return an outcome that overrides even a final event, and stops the process at once."""
@@ -183,22 +237,51 @@ class EngineSupervisor[Outcome](ABC):
         """Return the new notes as one text, for the running process or else for the next one."""
         return ""
 
-    def may_continue(self, outcome: Outcome) -> bool:
+    def may_continue(self, outcome: Outcome | EngineFailure) -> bool:
         """Return whether late notes may start another process after an outcome."""
         return False
 
-    def supervise(self, prompt: str) -> Outcome:
+    def supervise(self, prompt: str) -> Outcome | EngineFailure:
         """Run processes until one ends without new notes, and return its outcome."""
-        while True:
+        self.write_log(f"--- {self.candidate}")
+        with self.peer.home.transaction(durable=False):
+            self.run_id = self.start_run()
+        self.handle_state(self._state)
+        if not self.candidate.model:  # Some programs never report their model.
+            with suppress(OSError, UsageError):  # The launch reports damaged settings.
+                self._record_event(EngineEvent(model=self.engine.find_default_model()))
+        if notice := describe_api_keys(self._host, self.candidate.engine, self.engine):
+            self.write_log(f"--- {notice}")
+        outcome = self._run_process(prompt)
+        while self.may_continue(outcome) and (prompt := self.take_notes(is_live=False)):
+            self.is_resumed = True
             outcome = self._run_process(prompt)
-            if self._is_session_lost and self.is_resumed:
-                self.session = self._create_session()
-                self.is_resumed = False
-                prompt = self.restate_request(is_restart=True)
-            elif self.may_continue(outcome) and (prompt := self.take_notes(is_live=False)):
-                self.is_resumed = True
-            else:
-                return outcome
+        with self.peer.home.transaction(durable=False):
+            self.end_run(outcome)
+        return outcome
+
+    def build_request(self, prompt: str) -> EngineRequest:
+        """Return the request for the next process, in the current session."""
+        request = self.describe_request()
+        self._is_trusted = request.is_trusted
+        environment, login = select_engine_variables(
+            self._host,
+            self.engine,
+            request.environment,
+            is_restricted=request.sandbox is not None or not request.is_trusted,
+        )
+        return replace(
+            request,
+            prompt=self._escape(prompt),
+            session=self.session.id,
+            resumed=self.is_resumed,
+            model=self.candidate.model,
+            environment=environment,
+            login=login,
+            prices=load_price_list(self._host, self.candidate.engine),
+            spent_tokens=self.session.tokens + self.tokens,
+            spent_micro_usd=self.session.micro_usd + self.micro_usd,
+        )
 
     @property
     def idle_ms(self) -> int:
@@ -223,19 +306,21 @@ class EngineSupervisor[Outcome](ABC):
         ):
             self._process.terminate()
         self.progress.expect_exit()
+        self._is_interrupted = True
 
-    def update_charge(self, minimum: int = 0) -> None:
+    def _update_charge(self, minimum: int = 0) -> None:
         """Charge the run by its tokens or its time until the engine reports a cost."""
         elapsed_ms = self._clock.monotonic_ms() - self._started_ms
         charge = max(compute_charge(self.tokens, elapsed_ms), minimum)
         if self.awaits_cost and charge > self.charge:
             self.charge = charge
-            self.save_usage()
+            self._save_usage()
 
-    def record_event(self, event: EngineEvent) -> None:
+    def _record_event(self, event: EngineEvent) -> None:
         """Update the lifecycle state, the session and the usage, and pass the event on."""
         self._last_output_ms = self._clock.monotonic_ms()
         self._open_tool_calls = max(self._open_tool_calls + event.calls, 0)
+        self._has_acted |= event.calls > 0
         if event.compacted:
             self._set_state("compacted")
         elif event.ended:
@@ -243,7 +328,7 @@ class EngineSupervisor[Outcome](ABC):
         elif event.text or event.calls or event.draft:
             self._set_state("busy")
         if event.usage_windows:
-            record_usage_windows(self._host, self._name, event.usage_windows)
+            rate_limits.record_usage_windows(self._host, self.candidate.engine, event.usage_windows)
         if event.session:
             self.session = self.session._replace(id=event.session)
         if event.tokens:
@@ -254,7 +339,33 @@ class EngineSupervisor[Outcome](ABC):
             self.awaits_cost = False
         self._unpriced_tokens += event.unpriced_tokens
         self.charge = max(self.charge * self.awaits_cost, compute_charge(self._unpriced_tokens))
+        self._known_session_id = event.session or self._known_session_id
+        self._is_free |= event.is_free
+        self.model = event.model if is_model_name(event.model) else self.model
+        self._save_usage()
+        if event.text:
+            self.write_log(event.text)
+        for entry in event.transcript:
+            if entry.kind in ("result", "error"):
+                self.refusals.add_output(entry.text)
         self.handle_event(event)
+
+    def _save_usage(self) -> None:
+        """Store the usage so far, so that it counts even if this process is killed."""
+        usage = RunUsage(self.tokens, self.micro_usd, self.charge)
+        row = self._known_session_id, usage, self.model, self._is_free
+        if row == self._saved_row:
+            return
+        runs = self.peer.home[UsageStore]
+        with self.peer.home.transaction(durable=row[0] != self._saved_row[0]):
+            runs.update_run(self.run_id, self._known_session_id, usage)
+            runs.set_run_model(self.run_id, self.model)
+            if self._is_free:
+                runs.mark_run_free(self.run_id)
+            session_id, tokens, micro_usd = self.session
+            total = Session(session_id, tokens + self.tokens, micro_usd + self.micro_usd)
+            self.save_session(total if session_id == self._known_session_id else None)
+        self._saved_row = row
 
     def _create_session(self) -> Session:
         return Session(str(UUID(bytes=self._host.entropy.random_bytes(16))))
@@ -263,6 +374,8 @@ class EngineSupervisor[Outcome](ABC):
         if state != self._state:
             self._state = state
             self.handle_state(state)
+            if state in ("stuck", "compacted"):
+                self.write_log(f"--- {state}")
 
     def _escape(self, text: str) -> str:
         escape = self.engine.escape_mentions
@@ -271,10 +384,8 @@ class EngineSupervisor[Outcome](ABC):
     def _send(self, text: str, *, last: bool = False) -> bool:
         return self.write(self.engine.encode_input(self._escape(text)), last=last)
 
-    def _run_process(self, prompt: str) -> Outcome:
+    def _run_process(self, prompt: str) -> Outcome | EngineFailure:
         engine = self.engine
-        request = self.build_request(prompt)
-        self._is_trusted = request.is_trusted
         self.progress = progress = TurnProgress(
             self._clock,
             accepts_notes=engine.accepts_live_input,
@@ -282,24 +393,75 @@ class EngineSupervisor[Outcome](ABC):
         )
         self._last_output_ms = self._clock.monotonic_ms()
         self._open_tool_calls = 0
-        self._is_nudged = self._is_session_lost = False
-        prices = load_price_list(self._host, self._name)
-        request = replace(request, prompt=self._escape(prompt), prices=prices)
-        self._process = process = self.start_process(request, self._read_stderr)
+        self._is_nudged = False
+        try:
+            self._process = process = self.start_process(
+                self.build_request(prompt), self._read_stderr
+            )
+        except UsageError as error:
+            return EngineFailure("broken", str(error))
+        except OSError as error:
+            program = error.filename or engine.program
+            return EngineFailure("broken", f"cannot run {program} ({error.strerror or error})")
         try:
             self._send(prompt, last=not engine.accepts_live_input)
             outcome = self._follow_output()
         finally:  # Stop the process even if recording fails, for example on a full disk.
             exit_code = process.stop()
         if aside := engine.take_aside():  # The process has ended before it could say more.
-            self.record_event(clean_event(EngineEvent(aside=aside)))
+            self._record_event(clean_event(EngineEvent(aside=aside)))
         if outcome is not None:
+            self._update_charge(self.min_charge)
             return outcome
         if (event := progress.get_final_event(exit_code)) is None:
             event = progress.explain_exit(clean_event(engine.handle_exit(exit_code)))
-            self.record_event(event)
-        self._is_session_lost = event.lost_session or is_lost_session(event.error)
-        return self.build_outcome(replace(event, answer=event.answer or progress.answer))
+            self._record_event(event)
+        if self.is_resumed and (event.lost_session or is_lost_session(event.error)):
+            self.write_log("--- the earlier session is gone; starting a new one")
+            self.session = self._create_session()
+            self.is_resumed = False
+            return self._run_process(self.restate_request(is_restart=True))
+        return self._conclude(replace(event, answer=event.answer or progress.answer))
+
+    def _conclude(self, event: EngineEvent) -> Outcome | EngineFailure:
+        """Settle the cooldown and the charge after a final event, and return the outcome."""
+        failure = None
+        if event.error:
+            event = replace(event, error_kind=event.error_kind or classify_message(event.error))
+            event = replace(event, error=self.mask_error(event.error))
+            failure = self._pause_engine(event)
+        has_reached_model = not event.error or self.tokens or self._has_acted
+        # Without any reports, or with a reply under way, no usage does not mean no cost.
+        may_have_cost = has_reached_model or self._is_interrupted or not self.engine.reports_cost
+        if may_have_cost:
+            self._update_charge(0 if failure else self.min_charge)
+        elif self.awaits_cost:
+            self.charge = 0
+            self._save_usage()
+        if has_reached_model and not failure:
+            for name, earlier in self._earlier_cooldowns.items():
+                # A newer cooldown stays, because parallel work has just started it.
+                if read_cooldown(self._host, name) in (None, earlier):
+                    clear_cooldown(self._host, name)
+        if event.error_kind == "unusable":
+            failure = EngineFailure("unusable", one_line(event.error, _MAX_ERROR_CHARS))
+        return self.build_outcome(event, failure)
+
+    def _pause_engine(self, event: EngineEvent) -> EngineFailure | None:
+        """Start a cooldown if an error is a usage limit, an outage or a failed login."""
+        now_ms = self._clock.wall_ms()
+        until_ms = rate_limits.cooldown_end_ms(event, now_ms)
+        if until_ms is None:
+            return None
+        if not self._is_trusted and isinstance(self.engine, AcpEngine | CommandEngine):
+            until_ms = min(until_ms, now_ms + rate_limits.MAX_UNTRUSTED_COOLDOWN_MS)
+        engine, model = self.candidate
+        name = format_cooldown_name(engine, model if is_model_limit(event) else None)
+        error, kind = one_line(event.error, _MAX_ERROR_CHARS), event.error_kind
+        if self.may_pause:
+            command = self.find_login_command() if kind == "login" else ""
+            error = rate_limits.start_cooldown(self._host, name, error, until_ms, command, kind)
+        return EngineFailure(kind, error, until_ms)
 
     def _follow_output(self) -> Outcome | None:
         """Handle the output. Return None once the events decide the outcome of the process."""
@@ -309,7 +471,7 @@ class EngineSupervisor[Outcome](ABC):
                 self._read_line(line)
             self._deliver_notes()
             self._nudge_if_stuck()
-            self.update_charge()
+            self._update_charge()
             if (outcome := self.check_cancellation(has_exited=False)) is not None:
                 return outcome
             if progress.is_exit_overdue():
@@ -327,7 +489,7 @@ class EngineSupervisor[Outcome](ABC):
         progress = self.progress
         event = clean_event(self.engine.parse_line(line))
         progress.add_event(event)
-        self.record_event(event)
+        self._record_event(event)
         if event.reply:
             self.write(event.reply)
         self.reply_to_event(event)
@@ -343,7 +505,8 @@ class EngineSupervisor[Outcome](ABC):
     def _read_stderr(self, line: str) -> None:
         self._last_output_ms = self._clock.monotonic_ms()
         self.progress.add_stderr(clean_text(line))
-        self.handle_stderr(line)
+        self.refusals.add_output(line)
+        self.write_log(clean_text(line))
 
     def _deliver_notes(self) -> bool:
         """Send new notes to a program that reads them while it works; return whether any were."""

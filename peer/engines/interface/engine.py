@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Literal, Protocol, runtime_checkable
 
 from peer.engines.interface.transcript import TranscriptEntry
@@ -16,9 +17,8 @@ if TYPE_CHECKING:  # A driver imports this module, and should not have to load t
     from peer.engines.sandbox.policy import Sandbox, SandboxMode
     from peer.engines.wire import AccessLevel
 
-# A `flagged` or `oversized` request would fail again, and says nothing about the engine. For the
-# other kinds, the engine is paused, and the attempt does not count as a failure.
-# The exception is `unusable`: the model gave no answer, and a turn tries its next engine.
+# `peer.engines.chain` says which kinds pause the engine, and which start the next one. A `flagged`
+# or `oversized` request would fail again, and an `unusable` model has given no answer.
 # An empty string means that the engine has not classified the error.
 ErrorKind = Literal["", "usage_limit", "outage", "login", "flagged", "oversized", "unusable"]
 STUCK_NOTE = (
@@ -70,15 +70,15 @@ class EngineRequest:
             the same finds an empty sandbox.
     """
 
-    prompt: str
+    prompt: str = ""
     folder: str
-    session: str
-    resumed: bool
-    model: str
+    session: str = ""
+    resumed: bool = False
+    model: str = ""
     server: Sequence[str]
     server_environment: Mapping[str, str]
     environment: Mapping[str, str]
-    login: Mapping[str, str]
+    login: Mapping[str, str] = MappingProxyType({})
     tools: Sequence[str]
     access_level: AccessLevel
     inputs: str

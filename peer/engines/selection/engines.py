@@ -1,32 +1,24 @@
-"""Look up an engine by name, select its variables, and pause it after an error.
-
-Tasks and the turns of agents share these steps.
-"""
+"""Look up an engine by name, and select its variables."""
 
 from __future__ import annotations
 
 import os
 from collections.abc import Mapping
 
-from peer.engines.acp.engine import AcpEngine, CustomAcpEngine
+from peer.engines.acp.engine import CustomAcpEngine
 from peer.engines.api.engine import ApiEngine
 from peer.engines.catalog import get_program, list_programs
 from peer.engines.connect.connector import list_connectors
 from peer.engines.connect.queries import is_logged_out
 from peer.engines.interface.command import CommandEngine
-from peer.engines.interface.engine import Engine, EngineEvent
-from peer.engines.interface.error_kinds import classify_message, is_model_limit
+from peer.engines.interface.engine import Engine
 from peer.engines.providers import list_key_sources, list_providers
 from peer.engines.sandbox.environment import select_variables
-from peer.engines.selection import rate_limits
 from peer.engines.selection.billing import list_withheld_keys
-from peer.engines.selection.candidate import Candidate
-from peer.engines.selection.status import format_cooldown_name
 from peer.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.engines.variables import override_environment
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import remove_stored_tokens
-from peer.home.text import one_line
 
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 
@@ -96,41 +88,3 @@ def select_engine_variables(
         environment.pop(name, None)
         login.pop(name, None)
     return environment, remove_stored_tokens(peer.folder, login) if is_restricted else login
-
-
-def pause_engine(
-    peer: LocalPeer,
-    candidate: Candidate,
-    engine: Engine,
-    event: EngineEvent,
-    *,
-    is_trusted: bool,
-    login_command: str = "",
-) -> int | None:
-    """Start a cooldown if an event reports a usage limit, an outage or a failed login.
-
-    Args:
-        peer: The peer that keeps the cooldowns.
-        candidate: The engine's name and the requested model.
-        engine: That engine.
-        event: The final event of its run.
-        is_trusted: Whether only the user has influenced the run.
-        login_command: The fix for a failed login, if it is not the engine's own.
-
-    Returns:
-        The end of the cooldown in Unix milliseconds, or None if there is no such error.
-    """
-    now_ms = peer.clock.wall_ms()
-    until_ms = rate_limits.cooldown_end_ms(event, now_ms)
-    if until_ms is None:
-        return None
-    if not is_trusted and isinstance(engine, AcpEngine | CommandEngine):
-        until_ms = min(until_ms, now_ms + rate_limits.MAX_UNTRUSTED_COOLDOWN_MS)
-    name = format_cooldown_name(
-        candidate.engine, candidate.model if is_model_limit(event) else None
-    )
-    error = one_line(event.error, 300)
-    kind = event.error_kind or classify_message(event.error)
-    command = login_command or engine.login_command
-    rate_limits.start_cooldown(peer, name, error, until_ms, command, kind)
-    return until_ms

@@ -13,11 +13,6 @@ from peer.engines.catalog import get_program
 from peer.engines.interface.engine import EngineEvent, ErrorKind, UsageWindow
 from peer.engines.interface.error_kinds import MAX_MESSAGE_CHARS, classify_message
 from peer.engines.interface.reset_times import find_reset_time
-from peer.engines.selection.status import (
-    clear_cooldown,
-    format_cooldown_name,
-    read_cooldown,
-)
 from peer.engines.selection.usage_windows import StoredWindow, store_windows
 from peer.engines.state_keys import ENGINE_COOLDOWN
 from peer.home.local_peer import LocalPeer
@@ -61,7 +56,7 @@ def start_cooldown(
     until_ms: int,
     login_command: str,
     kind: ErrorKind = "",
-) -> None:
+) -> str:
     """Stop using an agent program for a while, and notify the user of a rate limit or logout.
 
     Args:
@@ -71,6 +66,9 @@ def start_cooldown(
         until_ms: The end of the cooldown, in Unix milliseconds.
         login_command: The command that logs the engine in, or empty.
         kind: The class of the error. By default, its wording decides.
+
+    Returns:
+        The reason that is shown until then.
     """
     key = ENGINE_COOLDOWN[engine]
     kind = kind or classify_message(error)
@@ -98,16 +96,7 @@ def start_cooldown(
             peer.home.problems.open_or_update(
                 "engine_cooldown", "critical", problem, remedy, peer.clock.wall_ms(), engine
             )
-
-
-def clear_finished_cooldowns(peer: LocalPeer, engine: str, model: str) -> None:
-    """Clear the warnings about an engine that works again.
-
-    A cooldown that is still running stays, because a parallel task has just started it.
-    """
-    for name in (engine, format_cooldown_name(engine, model)):
-        if read_cooldown(peer, name) is None:
-            clear_cooldown(peer, name)
+    return error
 
 
 def record_usage_windows(peer: LocalPeer, engine: str, windows: Sequence[UsageWindow]) -> None:

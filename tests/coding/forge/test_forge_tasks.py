@@ -14,7 +14,6 @@ from peer.coding.code.git.task_commits import clean_message
 from peer.coding.code.workspace.checks import identify_permissions
 from peer.coding.delegation.tools.agent_tools import TaskSearch
 from peer.coding.tasks.budgets import limits
-from peer.coding.tasks.dispatch.select_engine import EngineChoice, select_engine
 from peer.coding.tasks.equipment.selection import may_use_personal_files
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.policy import confinement, permissions
@@ -34,6 +33,7 @@ from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_as
 from tests.support.homes import forge as homes
 from tests.support.repositories import FINISH, run_git
 from tests.support.tasks import submit
+from tests.support.tasks.engine_choice import name_engine
 from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.lessons import recall
 from tests.support.tasks.merges import plain_shop, shop
@@ -91,7 +91,7 @@ def test_issue_has_fewer_rights_than_the_users_task_whatever_the_settings(
             "copies": not lacks_copies,
             "team tools": permissions.get_access_level(peer, task) == "own",
             "personal files": may_use_personal_files(peer, task),
-            "login": isinstance(select_engine(peer, task, "on"), EngineChoice),
+            "login": not name_engine(peer, task).error,
             "trailers": bool(clean_message(peer, task, "Fix it").trailers),
         }
         assert rights == dict.fromkeys(rights, is_own)

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from peer.coding.tasks.dispatch.engine_offers import list_peer_engines
-from peer.coding.tasks.dispatch.select_engine import select_engine
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.replication import takeover
 from peer.coding.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
@@ -31,6 +30,7 @@ from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import open_local_peer
+from tests.support.tasks.engine_choice import name_engine
 from tests.support.tasks.network import (
     dispatch_task,
     get_outcome,
@@ -72,11 +72,12 @@ def run_selection(peer: LocalPeer) -> list[str]:
     selected = []
 
     def select(peer: LocalPeer, task: Task) -> AttemptOutcome:
-        choice = select_engine(peer, task, "on")
-        if isinstance(choice, AttemptOutcome):
+        choice = name_engine(peer, task)
+        if choice.error:
             return choice
-        homes.start_run(peer, task, choice.name, 1, choice.model)
-        selected.append(f"{choice.name} {choice.model}".rstrip())
+        engine, _, model = choice.result.partition(" ")
+        homes.start_run(peer, task, engine, 1, model)
+        selected.append(choice.result)
         return AttemptOutcome(result="done")
 
     run_slot(peer, 0, select)
@@ -294,8 +295,8 @@ def test_task_of_another_peer_is_refused_an_engine_that_exposes_its_login(
         next((core.home / "peers").glob("core.*")).rename(core.base / "moved")
     with closing(scout.home):
         named = task._replace(options=TaskOptions(on="scout", engine="gemini"))
-        assert isinstance(select_engine(scout, named, "on"), AttemptOutcome)
-        assert getattr(select_engine(scout, task, "on"), "name", "") != "gemini"
+        assert name_engine(scout, named).error
+        assert "gemini" not in name_engine(scout, task).result
 
 
 @pytest.mark.costly

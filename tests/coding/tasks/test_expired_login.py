@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 
 import pytest
 
 from peer.coding.tasks.dispatch import assign
-from peer.coding.tasks.dispatch.select_engine import select_engine
 from peer.coding.tasks.lifecycle import transitions
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.worker.loop import run_slot
@@ -20,6 +18,7 @@ from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.tasks import submit
 from tests.support.tasks.cli import add_script_engine, open_local_peer
+from tests.support.tasks.engine_choice import name_engine
 from tests.support.tasks.network import dispatch_task, make_squad_network
 
 pytestmark = pytest.mark.integration
@@ -47,7 +46,7 @@ def test_remote_task_outlasts_an_expired_login_and_shows_the_command() -> None:
     task = dispatch_task(network, "fix it", on="scout")
     for _ in range(transitions.MAX_INTERRUPTIONS + 1):
         rate_limits.start_cooldown(scout, "mine", EXPIRED, scout.clock.wall_ms() + 1, "mine login")
-        run_slot(scout, 0, partial(select_engine, mode="on"))  # type: ignore[arg-type]
+        run_slot(scout, 0, name_engine)
         network.clock.advance(1)
         network.run_rounds(2)
         task = homes.get_task(core, task.id)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -11,9 +10,7 @@ from peer import Peer
 from peer.bus.mail.knowledge_bodies import build_insight
 from peer.bus.mail.send import send_items
 from peer.coding.tasks.dispatch import assign
-from peer.coding.tasks.dispatch.select_engine import select_engine
 from peer.coding.tasks.lifecycle.context_files import collect_context_files
-from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.operations.do import do
 from peer.coding.tasks.operations.task import get_task, list_tasks
 from peer.coding.tasks.storage.options import TaskOptions
@@ -34,6 +31,7 @@ from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import make_network
 from tests.support.tasks import commands, submit
+from tests.support.tasks.engine_choice import name_engine
 from tests.support.tasks.network import (
     decide_request,
     dispatch_task,
@@ -177,8 +175,8 @@ def test_remote_task_for_custom_engine_needs_a_sandbox_even_with_wrapper_and_ful
     dispatch_task(network, "fix it", on="scout")
     scout = network.peers["scout"]
     [task] = homes.list_received_tasks(scout)
-    assert not isinstance(select_engine(scout, task, "on"), AttemptOutcome)
-    assert isinstance(select_engine(scout, task, "no-shell"), AttemptOutcome)
+    assert not name_engine(scout, task).error
+    assert name_engine(scout, task, "no-shell").error
 
 
 @pytest.mark.integration
@@ -234,7 +232,7 @@ def test_task_waits_until_its_named_worker_leaves_cooldown() -> None:
     scout = network.peers["scout"]
     rate_limits.start_cooldown(scout, "mine", "usage limit", scout.clock.wall_ms() + 3 * DAY_MS, "")
     task = dispatch_task(network, "fix it", on="scout", squad="dev")
-    run_slot(scout, 0, partial(select_engine, mode="on"))  # type: ignore[arg-type]
+    run_slot(scout, 0, name_engine)
     network.run_rounds(2)
     assert assign.dispatch_pending(core) == []
     assert get_outcome(network, task) == (

@@ -1,25 +1,18 @@
 """Run a turn with an agent program or a model API, in the sandbox.
 
-The agent's engines are tried in order. After a usage limit, a failed login or an outage, an engine
-gets the same cooldown as after a task, and the next one takes over. If all of them are in cooldown,
-they are tried regardless: the agent has its own backoff, and the user may have fixed the cause.
-The next engine also takes over from a model that gives no answer, which gets no cooldown.
+`peer.engines.chain` tries the agent's engines in order. If none can work, the turn is postponed.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import ExitStack
 from functools import cache, partial
 
-from peer.agents.briefing.background import has_background
-from peer.agents.briefing.models import TurnBriefing, decode_briefing
 from peer.agents.briefing.prompt import split_briefing
 from peer.agents.definition.engine_logins import (
     describe_shell_login,
-    find_login_command,
-    suggest_login,
     use_logins,
 )
 from peer.agents.definition.engine_options import (
@@ -30,8 +23,7 @@ from peer.agents.definition.engine_options import (
 from peer.agents.runner.context import RunningTurn
 from peer.agents.runner.engine import confinement, rejected_notes
 from peer.agents.runner.engine.private_home import open_private_home
-from peer.agents.runner.engine.turn_run import BUDGET_SPENT, TurnPrompt, TurnRun
-from peer.agents.runner.launcher import DATA_FILE
+from peer.agents.runner.engine.turn_run import MAX_CAUSE_CHARS, TurnPrompt, TurnRun
 from peer.agents.runner.protection import (
     Protection,
     check_search_path,
@@ -40,22 +32,15 @@ from peer.agents.runner.protection import (
     restore_directory,
 )
 from peer.agents.turns.degradation import record_engine
-from peer.agents.turns.store import REJECTED, TurnResult
+from peer.agents.turns.store import TurnResult
 from peer.agents.workspace.reader import Workspace
-from peer.engines.interface.engine import Engine, EngineEvent
-from peer.engines.interface.error_kinds import classify_message
+from peer.engines.chain import EngineFailure, run_chain
 from peer.engines.providers import list_providers
 from peer.engines.sandbox.paths import has_prefix
 from peer.engines.sandbox.policy import Sandbox
 from peer.engines.sandbox.probe import find_sandbox_problem, has_passed_probe
 from peer.engines.selection.candidate import Candidate
-from peer.engines.selection.engines import get_engine, pause_engine
-from peer.engines.selection.status import (
-    clear_cooldown,
-    format_cooldown_name,
-    get_cooldown,
-)
-from peer.engines.selection.usage_windows import get_reserve_pause
+from peer.engines.selection.engines import get_engine
 from peer.engines.settings import WORK
 from peer.engines.variables import override_environment
 from peer.home.agent_facts import get_agent_directory
@@ -65,7 +50,6 @@ from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 _RESTRICTED_NOTICE = "# This turn\nYou answer an outsider, without your directory and your tools."
-_MAX_CAUSE_CHARS = 200  # The fix must survive when a turn's error is shortened.
 
 
 def run_engines(turn: RunningTurn) -> TurnResult:
@@ -101,7 +85,7 @@ def run_engines(turn: RunningTurn) -> TurnResult:
         if turn.is_restricted:
             rules = "\n\n".join([*workspace.format_public_instructions(), _RESTRICTED_NOTICE])
             rules = SecretDetector(turn.peer, [directory]).mask(rules)
-            return _EngineChain(turn, Protection, TurnPrompt(rules, turn.read_briefing())).run()
+            return _try_engines(turn, Protection, TurnPrompt(rules, turn.read_briefing()), [])
         if not config.is_unconfined:  # Otherwise each repeat would pay for a model before it fails.
             check_search_path(config.directory, user_path)
         protect = cache(partial(_protect_files, turn, workspace, user_path, stack))
@@ -115,9 +99,9 @@ def run_engines(turn: RunningTurn) -> TurnResult:
             () if lacks_notes else tuple(workspace.notes.items()),
             tuple(workspace.instructions),
         )
-        chain = _EngineChain(turn, protect, prompt)
-        result = chain.run()
-    remarks = list(dict.fromkeys([*chain.remarks, *turn.granted_folders.remarks]))
+        remarks: list[str] = []
+        result = _try_engines(turn, protect, prompt, remarks)
+    remarks = list(dict.fromkeys([*remarks, *turn.granted_folders.remarks]))
     if lacks_notes and workspace.notes and not result.error:
         remarks.insert(0, rejected_notes.report_notes(turn, workspace.notes))
     for remark in (*remarks, *workspace.omissions):
@@ -197,151 +181,69 @@ def _describe_folders(turn: RunningTurn) -> str:
     return "".join(lines)
 
 
-class _EngineChain:
-    """The attempts of a turn with each of the agent's engines.
+def _try_engines(
+    turn: RunningTurn, protect: Callable[[], Protection], prompt: TurnPrompt, remarks: list[str]
+) -> TurnResult:
+    """Return the result of the first engine that works, or the reasons why none does.
 
-    Attributes:
-        remarks: The refusals of their sandboxes, each with the option that lifts it.
+    Args:
+        turn: The turn.
+        protect: Is called only before a sandbox opens.
+        prompt: The text for each engine.
+        remarks: Gets the refusals of their sandboxes, each with the option that lifts it.
     """
+    candidates = {entry: _find_obstacle(turn, entry) for entry in map(parse_engine, turn.engines)}
 
-    def __init__(
-        self, turn: RunningTurn, protect: Callable[[], Protection], prompt: TurnPrompt
-    ) -> None:
-        """Prepare the attempts. `protect` is called only before a sandbox opens."""
-        self.remarks: list[str] = []
-        self._turn = turn
-        self._protect = protect
-        self._prompt = prompt
-        self._non_answers: list[TurnResult] = []
-
-    def run(self) -> TurnResult:
-        """Return the result of the first engine that works, or the reasons why none does."""
-        failures: list[TurnResult] = []
-        for result in self._try_engines():
-            if not (result.is_unavailable or result in self._non_answers):
-                # An answer for a linked cluster passes over some engines that work.
-                if not (result.error or self._turn.is_restricted):
-                    record_engine(self._turn.peer, is_fallback=bool(failures))
-                return result
-            self._turn.write_log(f"--- {result.error}")
-            failures.append(result)
-        error = ". ".join(dict.fromkeys(failure.error for failure in failures))
-        if self._non_answers:  # This uses up a retry, because waiting does not improve a model.
-            return TurnResult(error=error)
-        return _postpone(error, min(failure.retry_at_ms for failure in failures))
-
-    def _try_engines(self) -> Iterator[TurnResult]:
-        host = self._turn.host
-        candidates = list(map(parse_engine, self._turn.engines))
-        obstacles = {candidate: self._find_obstacle(candidate) for candidate in candidates}
-        cooldowns = {candidate: get_cooldown(host, *candidate) for candidate in candidates}
-        has_choice = any(not (obstacles[entry] or cooldowns[entry]) for entry in candidates)
-        for candidate in candidates:
-            if obstacle := obstacles[candidate]:
-                yield obstacle
-            elif has_choice and (cooldown := get_cooldown(host, *candidate)):
-                yield _postpone(
-                    f"{candidate.engine} is paused: {one_line(cooldown[1], _MAX_CAUSE_CHARS)}"
-                )
-            else:
-                yield self._turn.check_interrupt() or self._run_engine(candidate)
-
-    def _find_obstacle(self, candidate: Candidate) -> TurnResult | None:
-        turn = self._turn
-        host = self._turn.host
-        name = candidate.engine
-        if problem := find_engine_problem(host, name):
-            return _postpone(problem)
-        if turn.is_restricted and (problem := find_answer_problem(host, turn.config, candidate)):
-            return _postpone(problem)
-        if reserve := get_reserve_pause(host, name):
-            return _postpone(reserve[1], reserve[0])
-        # The program would fall back to a stored login, which may be another account.
-        if problem := describe_shell_login(host, turn.peer.name, name, {*os.environ}):
-            return _postpone(problem)
-        return None
-
-    def _run_engine(self, candidate: Candidate) -> TurnResult:
-        turn = self._turn
-        name = candidate.engine
-        turn.write_log(f"--- {candidate}")
-        try:
-            with ExitStack() as stack:
-                open_sandbox = partial(self._open_sandbox, name, stack)
-                run = TurnRun(turn, candidate, self._prompt, open_sandbox)
-                ending = run.run()
-                self.remarks += confinement.describe_refusals(turn, run.refusals.list_refusals())
-        except (OSError, UsageError) as error:
-            return _postpone(f"cannot start {name}: {error}")
-        if ending is BUDGET_SPENT and turn.is_restricted:
-            return TurnResult(error="the rest of its budget is reserved for its own work")
-        if isinstance(ending, TurnResult):
-            return ending
-        if ending.error:
-            # The host keeps the error of a cooldown, and shows it to other members.
-            masked = SecretDetector(turn.peer).mask_stored(ending.error)
-            return self._explain_failure(candidate, run.engine, replace(ending, error=masked))
-        for cooldown in (name, format_cooldown_name(*candidate)):
-            clear_cooldown(turn.host, cooldown)
-        return TurnResult(text=ending.answer)
-
-    def _open_sandbox(self, name: str, stack: ExitStack) -> Sandbox | None:
-        """Open an engine's sandbox until a stack is closed, or raise `UsageError` or `OSError`."""
-        turn = self._turn
+    def open_sandbox(name: str, stack: ExitStack) -> Sandbox | None:
         if problem := _describe_sandbox_problem(turn):
             raise UsageError(problem)
         if turn.is_restricted:
             return stack.enter_context(confinement.open_restricted_sandbox(turn, name))
         command = get_engine(turn.host, name).arguments[:2]
-        sandbox = stack.enter_context(confinement.open_turn_sandbox(turn, self._protect(), command))
-        return sandbox and stack.enter_context(open_private_home(turn, sandbox, self.remarks))
+        sandbox = stack.enter_context(confinement.open_turn_sandbox(turn, protect(), command))
+        return sandbox and stack.enter_context(open_private_home(turn, sandbox, remarks))
 
-    def _load_briefing(self) -> TurnBriefing:
-        with open(os.path.join(self._turn.folder, DATA_FILE), "rb") as file:
-            return decode_briefing(file.read())
+    def run_engine(candidate: Candidate) -> TurnResult | EngineFailure:
+        if interruption := turn.check_interrupt():
+            return interruption
+        try:
+            with ExitStack() as stack:
+                run = TurnRun(
+                    turn, candidate, prompt, partial(open_sandbox, candidate.engine, stack)
+                )
+                result = run.run()
+                remarks.extend(confinement.describe_refusals(turn, run.refusals.list_refusals()))
+        except (OSError, UsageError) as error:
+            return EngineFailure("broken", f"cannot start {candidate.engine}: {error}")
+        # An answer for a linked cluster passes over some engines that work.
+        if not (result.error or turn.is_restricted):
+            record_engine(turn.peer, is_fallback=candidate != next(iter(candidates)))
+        return result
 
-    def _explain_failure(
-        self, candidate: Candidate, engine: Engine, event: EngineEvent
-    ) -> TurnResult:
-        """Pause an engine whose error is not the turn's fault, and return the turn's result."""
-        name = candidate.engine
-        if self._turn.is_restricted:  # An outsider's question must not pause the engine.
-            return _postpone(f"{name} failed: {event.error}")
-        kind = event.error_kind or classify_message(event.error)
-        if kind == "unusable":
-            self._non_answers.append(TurnResult(error=f"{name} failed: {event.error}"))
-            return self._non_answers[-1]
-        if kind in ("flagged", "oversized"):
-            # A reply that was too long has nothing to do with the briefing.
-            may_shorten = kind == "flagged" or not event.tokens
-            may_differ = may_shorten and has_background(self._load_briefing())
-            suspicion = remedy = ""
-            if kind == "flagged" and not may_differ:
-                suspicion = rejected_notes.describe_suspicion(self._turn, dict(self._prompt.notes))
-                if not suspicion and (files := " or ".join(self._prompt.instruction_files)):
-                    remedy = f"; if that happens to every request, reword {files}"
-            return TurnResult(
-                error=f"{suspicion or REJECTED} ({name}): {event.error}{remedy}",
-                has_background=may_differ or bool(suspicion),
-            )
-        host, agent = self._turn.host, self._turn.peer
-        login = find_login_command(host, agent.name, agent.folder, name) if kind == "login" else ""
-        until_ms = pause_engine(
-            host, candidate, engine, event, is_trusted=False, login_command=login
-        )
-        if until_ms is None:
-            return TurnResult(error=f"{name} failed: {event.error}")
-        cause = one_line(event.error, _MAX_CAUSE_CHARS)
-        if kind == "login":
-            remedy = suggest_login(host, name, login)
-            return _postpone(f"{name} is not logged in; {remedy} ({cause})")
-        if kind == "usage_limit":
-            options = " ".join(
-                f"--engine {entry}" for entry in (*self._turn.config.engines, "OTHER")
-            )
-            command = f"peer agent add {self._turn.peer.name} {options}"
-            remedy = f"wait, or add a fallback with `{command}`"
-            if self._turn.routine_engines:
-                remedy = "wait, or add a fallback to the routine's `engine` in agent.toml"
-            return _postpone(f"{name} has reached a usage limit; {remedy} ({cause})", until_ms)
-        return _postpone(f"{name} cannot reach its model; check the server and network ({cause})")
+    result = run_chain(turn.host, candidates, run_engine, turn.write_log, has_backoff=True)
+    return result if isinstance(result, TurnResult) else _explain_failures(result)
+
+
+def _find_obstacle(turn: RunningTurn, candidate: Candidate) -> str:
+    host, name = turn.host, candidate.engine
+    return (
+        find_engine_problem(host, name)
+        or (turn.is_restricted and find_answer_problem(host, turn.config, candidate))
+        # The program would fall back to a stored login, which may be another account.
+        or describe_shell_login(host, turn.peer.name, name, {*os.environ})
+    )
+
+
+def _explain_failures(failures: dict[Candidate, EngineFailure]) -> TurnResult:
+    errors = (
+        f"{name} is paused: {one_line(each.error, MAX_CAUSE_CHARS)}"
+        if each.kind == "cooldown"
+        else each.error
+        for (name, _), each in failures.items()
+    )
+    error = ". ".join(dict.fromkeys(errors))
+    if any(each.kind == "unusable" for each in failures.values()):
+        return TurnResult(error=error)  # It uses a retry, because waiting does not improve a model.
+    # Any other cause may be fixed sooner than its pause ends.
+    ends = (each.until_ms * (each.kind in ("usage_limit", "reserve")) for each in failures.values())
+    return _postpone(error, min(ends))

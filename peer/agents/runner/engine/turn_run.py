@@ -7,28 +7,31 @@ import os
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
+from peer.agents.briefing.background import has_background
 from peer.agents.briefing.history import format_running_turn
+from peer.agents.briefing.models import decode_briefing
+from peer.agents.definition.engine_logins import find_login_command, suggest_login
 from peer.agents.final_text import send_aside
 from peer.agents.journal.store import STEERING, JournalStore
 from peer.agents.runner import conversations
 from peer.agents.runner.context import RunningTurn
+from peer.agents.runner.engine import rejected_notes
 from peer.agents.runner.engine.engine_steps import EngineSteps
 from peer.agents.runner.engine.tool_journal import ToolJournal
+from peer.agents.runner.launcher import DATA_FILE
 from peer.agents.turns.limits import compute_turn_limits
-from peer.agents.turns.store import TurnResult, TurnStore
+from peer.agents.turns.store import REJECTED, TurnResult, TurnStore
 from peer.engines.api.history import Message
 from peer.engines.api.non_answers import SentText
+from peer.engines.chain import EngineFailure
 from peer.engines.file_names import AGENT_LOGIN
 from peer.engines.interface.engine import DeferringEngine, EngineEvent, EngineRequest
-from peer.engines.json_fields import clean_text
 from peer.engines.sandbox.policy import Sandbox
 from peer.engines.sandbox.refusals import RefusalFinder
 from peer.engines.sandbox.spawn import build_unconfined_environment, start_process
 from peer.engines.selection.candidate import Candidate
-from peer.engines.selection.engines import get_engine, select_engine_variables
-from peer.engines.selection.ranking import is_model_name
 from peer.engines.settings import WORK
-from peer.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
+from peer.engines.supervisor import EngineSupervisor, Session, Timeouts
 from peer.engines.unparsed_calls import find_unparsed_call
 from peer.home.agent_facts import Guard, load_turn_origin
 from peer.home.caller import TURN_VARIABLE
@@ -36,7 +39,6 @@ from peer.home.manifest import import_member
 from peer.home.processes.child_process import TaskProcess, locate_group_records
 from peer.home.secrets import SecretDetector, mask_own_secrets
 from peer.home.storage.paths import make_private_folder
-from peer.home.storage.usage import RunUsage
 from peer.home.text import one_line
 from peer.home.version import python_command
 from peer.platform.deletion import delete_tree
@@ -48,7 +50,9 @@ from soma_protocol.records import record, replace
 # The tools of a turn are operations, which lie in a higher layer.
 _TOOL_SERVER = "peer.interfaces.mcp.main:serve_turn"
 # This uses up a retry, or one costly message would take the whole budget of every day.
-BUDGET_SPENT = TurnResult(error="it has spent all of the daily budget that was left for this turn")
+_BUDGET_SPENT = TurnResult(error="it has spent all of the daily budget that was left for this turn")
+_BUDGET_RESERVED = TurnResult(error="the rest of its budget is reserved for its own work")
+MAX_CAUSE_CHARS = 200  # The fix must survive when a turn's error is shortened.
 MAX_NUDGE_DELAY_MS = 5 * 60_000  # With a short timeout, the nudge comes after a third of it.
 MAX_IDLE_MS = 20 * 60_000
 # A program that keeps retrying is given up, so that the next engine gets its chance.
@@ -102,12 +106,8 @@ def _find_mistake(sent: SentText, text: str) -> str:
     return _COPY if (text and not answer) or sent.is_copy(answer, may_quote=True) else ""
 
 
-class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
-    """The run of one engine in a turn.
-
-    Attributes:
-        refusals: Finds the hosts and ports that its sandbox has refused.
-    """
+class TurnRun(EngineSupervisor[TurnResult]):
+    """The run of one engine in a turn."""
 
     def __init__(
         self,
@@ -133,17 +133,13 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             if fields := json.loads(attempt.sessions).get(self._conversation):
                 session = Session(*fields)
         nudge_ms = min(MAX_NUDGE_DELAY_MS, turn.config.timeout_ms // 3)
-        super().__init__(
-            turn.host,
-            candidate.engine,
-            get_engine(turn.host, candidate.engine),
-            session,
-            Timeouts(nudge_ms, MAX_IDLE_MS, MAX_RETRY_MS),
-        )
+        timeouts = Timeouts(nudge_ms, MAX_IDLE_MS, MAX_RETRY_MS)
+        super().__init__(turn.peer, turn.host, candidate, session, timeouts)
+        self.may_pause = not turn.is_restricted  # An outsider's question must not pause the engine.
+        self._budget_spent = _BUDGET_RESERVED if turn.is_restricted else _BUDGET_SPENT
         self.refusals = RefusalFinder(turn.host, None, may_probe=True)
         self._turn = turn
         self._secrets = SecretDetector(turn.peer)
-        self._candidate = self._reported = candidate
         self._prompt = prompt
         self._open_sandbox = open_sandbox
         self._sandbox: Sandbox | None = None
@@ -154,26 +150,22 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         self._cleanup = ExitStack()
         self._server_address = ""
         self._interruption: TurnResult | None = None
-        self._saved_usage: tuple[Candidate, RunUsage] | None = None
-        self._run_id = 0
-        self._saved_session_id = ""
         self._spent_at_ms = 0
-        self._has_acted = False
         self._steps = EngineSteps(turn, self.engine)
         self._answers: list[str] = []
         self._unsent_asides: list[str] = []
         self._last_message = ""
         self._is_steered = self._owes_answer = False
 
-    def run(self) -> EngineEvent | TurnResult:
-        """Return the engine's final event with its answer, or a result if it had to be stopped.
+    def run(self) -> TurnResult | EngineFailure:
+        """Supervise the engine.
 
         Raises:
-            OSError: The program cannot be started.
-            UsageError: Its configuration cannot be used.
+            OSError: Its files or its sandbox cannot be prepared.
+            UsageError: The sandbox does not work.
         """
         if not self._budget_micro_usd:
-            return BUDGET_SPENT
+            return self._budget_spent
         conversations.collect_outside_files(self._turn.peer)  # A crash may have left some.
         if not self.is_resumed:
             delete_tree(self._directory)  # It may be left from a turn with other causes.
@@ -186,16 +178,28 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             self._server_address = self._cleanup.enter_context(serve_turn(self._turn))
             self._begin_steering()
             text = self._format_prompt()
-            peer, store = self._turn.peer, self._turn.peer.home[TurnStore]
-            with peer.home.transaction(durable=False):
-                self._run_id = store.start_run(
-                    self._stored, peer.name, *self._candidate, peer.clock.wall_ms()
-                )
-            ending = self.supervise(f"{_RESUMED}\n\n{text}" if self.is_resumed else text)
-            with peer.home.transaction(durable=False):
-                # The error itself stays in the turn, which is deleted in time.
-                store.end_run(self._run_id, "failed" if ending.error else "", peer.clock.wall_ms())
-            return ending
+            return self.supervise(f"{_RESUMED}\n\n{text}" if self.is_resumed else text)
+
+    def start_run(self) -> int:
+        """Book the run to the agent and its request."""
+        peer, store = self.peer, self.peer.home[TurnStore]
+        return store.start_run(self._stored, peer.name, *self.candidate, peer.clock.wall_ms())
+
+    def end_run(self, result: TurnResult | EngineFailure) -> None:
+        """End the run without its error. That stays in the turn, which is deleted in time."""
+        reason = "failed" if result.error else ""
+        self.peer.home[TurnStore].end_run(self.run_id, reason, self._clock.wall_ms())
+
+    def save_session(self, session: Session | None) -> None:
+        """Store the model and the session in the turn, so that a repeat subtracts its usage."""
+        sessions = json.loads(self._stored.sessions) | (
+            {self._conversation: session} if session else {}
+        )
+        self.peer.home[TurnStore].update_turn(
+            self._stored.id,
+            engine=str(self.candidate._replace(model=self.model)),
+            sessions=json.dumps(sessions),
+        )
 
     def _begin_steering(self) -> None:
         self._turn.steering.begin_process()
@@ -239,11 +243,10 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
     def restate_request(self, *, is_restart: bool) -> str:
         """Return the notes, the briefing and everything that the turn has done so far."""
         if is_restart:
-            self._write_log("--- the earlier conversation is gone; starting a new one")
             self._begin_steering()
         return self._format_prompt()
 
-    def build_request(self, prompt: str) -> EngineRequest:
+    def describe_request(self) -> EngineRequest:
         """Return the request, which is never trusted, because other peers' words are in it."""
         turn = self._turn
         host = turn.host
@@ -251,21 +254,15 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         base = (
             sandbox.environment if sandbox else build_unconfined_environment(host, is_trusted=False)
         )
-        environment, login = select_engine_variables(host, self.engine, base, is_restricted=True)
         tools = _select_tools(turn)
         return EngineRequest(
-            prompt=prompt,
             instructions=self._prompt.instructions if self.engine.has_system_prompt() else "",
             folder=turn.config.directory,
-            session=self.session.id,
-            resumed=self.is_resumed,
-            model=self._candidate.model,
             tools=tools,
             server=[*python_command("peer.platform.relay"), self._server_address],
             server_address=self._server_address,
             server_environment=turn.variables,
-            environment=environment,
-            login=login,
+            environment=base,
             access_level="own" if "WebSearch" in tools else "folder",  # It decides on searches.
             inputs=turn.inputs,
             read_folders=turn.granted_folders.read_only,
@@ -280,8 +277,6 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             defers_sandbox=sandbox is None and not turn.config.is_unconfined,
             sandbox=sandbox,
             budget_micro_usd=self._budget_micro_usd,
-            spent_tokens=self.session.tokens,
-            spent_micro_usd=self.session.micro_usd,
         )
 
     def start_process(
@@ -322,32 +317,83 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             return None
         now_ms = self._clock.monotonic_ms()
         self._spent_at_ms = self._spent_at_ms or now_ms
-        return BUDGET_SPENT if now_ms - self._spent_at_ms >= _BUDGET_GRACE_MS else None
+        return self._budget_spent if now_ms - self._spent_at_ms >= _BUDGET_GRACE_MS else None
 
-    def build_outcome(self, event: EngineEvent) -> EngineEvent | TurnResult:
-        """Return the reason for an interruption, or else the final event."""
+    def build_outcome(
+        self, event: EngineEvent, failure: EngineFailure | None
+    ) -> TurnResult | EngineFailure:
+        """Return the reason for an interruption, or else the answer or the error."""
         if self._interruption is not None:
-            self.update_charge(1)
             return self._interruption
-        if event.error and self.awaits_cost and not (self.tokens or self._has_acted):
-            self.charge = 0  # No model has answered.
-        else:
-            self.update_charge(1)  # However short it was, its cost is not known to be zero.
-        self.save_usage()
         if event.error and self.micro_usd + self.charge >= self._budget_micro_usd:
-            return BUDGET_SPENT
+            return self._budget_spent
         if self._owes_answer and not event.error:
-            return replace(event, error="it ended without answering its requester's latest message")
+            event = replace(
+                event, error="it ended without answering its requester's latest message"
+            )
+        if event.error:
+            return self._explain_error(event, failure)
         if self._is_steered:
             event = replace(event, answer=self._turn.steering.join_answers(self._answers))
         # A model may take the text beside its last call for its answer, and then say nothing.
         answer = event.question or event.answer or self._last_message
         request = Message("user", self._prompt.request)
         sent = SentText(self._prompt.instructions, [request], (), is_task=False)
-        if not event.error and (mistake := _find_mistake(sent, answer)):
-            return replace(event, answer="", error=mistake, error_kind="unusable")
-        answer = sent.remove_continuation(answer)
-        return replace(event, answer="\n\n".join([*self._unsent_asides, answer]))
+        if mistake := _find_mistake(sent, answer):
+            return self._explain_error(
+                EngineEvent(error=mistake), EngineFailure("unusable", mistake)
+            )
+        return TurnResult(
+            text="\n\n".join([*self._unsent_asides, sent.remove_continuation(answer)])
+        )
+
+    def _explain_error(
+        self, event: EngineEvent, failure: EngineFailure | None
+    ) -> TurnResult | EngineFailure:
+        """Return an error in the words for the agent's owner, with its fix."""
+        turn, name = self._turn, self.candidate.engine
+        error = f"{name} failed: {event.error}"
+        if turn.is_restricted:  # It has no effects, so any other engine may try.
+            return EngineFailure("broken", error)
+        if event.error_kind in ("flagged", "oversized"):
+            return self._explain_rejection(event)
+        if failure is None:
+            return TurnResult(error=error)
+        cause = one_line(event.error, MAX_CAUSE_CHARS)
+        if failure.kind == "login":
+            remedy = suggest_login(turn.host, name, self.find_login_command())
+            error = f"{name} is not logged in; {remedy} ({cause})"
+        elif failure.kind == "outage":
+            error = f"{name} cannot reach its model; check the server and network ({cause})"
+        elif failure.kind == "usage_limit":
+            options = " ".join(f"--engine {entry}" for entry in (*turn.config.engines, "OTHER"))
+            place = f"with `peer agent add {turn.peer.name} {options}`"
+            if turn.routine_engines:
+                place = "to the routine's `engine` in agent.toml"
+            error = f"{name} has reached a usage limit; wait, or add a fallback {place} ({cause})"
+        return replace(failure, error=error)
+
+    def _explain_rejection(self, event: EngineEvent) -> TurnResult:
+        """Return a provider's rejection, with the part of the prompt that may be to blame."""
+        is_flagged = event.error_kind == "flagged"
+        # A reply that was too long has nothing to do with the briefing.
+        may_shorten = is_flagged or not event.tokens
+        with open(os.path.join(self._turn.folder, DATA_FILE), "rb") as file:
+            may_differ = may_shorten and has_background(decode_briefing(file.read()))
+        suspicion = remedy = ""
+        if is_flagged and not may_differ:
+            suspicion = rejected_notes.describe_suspicion(self._turn, dict(self._prompt.notes))
+            if not suspicion and (files := " or ".join(self._prompt.instruction_files)):
+                remedy = f"; if that happens to every request, reword {files}"
+        return TurnResult(
+            error=f"{suspicion or REJECTED} ({self.candidate.engine}): {event.error}{remedy}",
+            has_background=may_differ or bool(suspicion),
+        )
+
+    def find_login_command(self) -> str:
+        """Return the command that replaces the agent's own login, if it has one."""
+        peer = self.peer
+        return find_login_command(self._host, peer.name, peer.folder, self.candidate.engine)
 
     def _pass_on_aside(self, text: str) -> None:
         """Send an aside to the owner, or else keep it for the answer."""
@@ -358,7 +404,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         self._unsent_asides.append(text)
 
     def handle_event(self, event: EngineEvent) -> None:
-        """Record an event in the journal, the log, the steps and the turn's usage."""
+        """Record an event in the journal, the log and the steps."""
         self._follow_steering(event)
         self._steps.add_event(event)
         if event.aside:
@@ -369,53 +415,14 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
                 self._journal.add_step(entry, self.session.id)
             if entry.kind == "message" and entry.text.strip():
                 self._last_message = entry.text
-        if event.text:
-            self._write_log(event.text)
-        for entry in event.transcript:
             if entry.kind in ("result", "error"):
-                self.refusals.add_output(entry.text)
                 result = one_line(self._secrets.mask_stored(entry.text), _MAX_RESULT_CHARS)
-                self._write_log(f"  {entry.kind}: {result}")
-        if is_model_name(event.model):
-            self._reported = self._candidate._replace(model=event.model)
-        if event.is_free:
-            with self._turn.peer.home.transaction(durable=False):
-                self._turn.peer.home[TurnStore].mark_run_free(self._run_id)
-        self._has_acted |= event.calls > 0
-        if event.session and event.session != self._saved_session_id:
-            self._saved_session_id = event.session
-            self._saved_usage = None
-        self.save_usage()
+                self.write_log(f"  {entry.kind}: {result}")
 
-    def handle_stderr(self, line: str) -> None:
-        """Log a line, and look for a refusal of the sandbox in it."""
-        self.refusals.add_output(line)
-        self._write_log(clean_text(line))
+    def mask_error(self, text: str) -> str:
+        """Mask all secrets that the agent's home knows or recognises."""
+        return self._secrets.mask(text)
 
-    def handle_state(self, state: RunState) -> None:
-        """Log that the agent is stuck or was compacted."""
-        if state in ("stuck", "compacted"):
-            self._write_log(f"--- {state}")
-
-    def save_usage(self) -> None:
-        """Store the run's usage together with the session's, so that a repeat subtracts it."""
-        stored = self._stored
-        usage = self._reported, RunUsage(self.tokens, self.micro_usd, self.charge)
-        if usage == self._saved_usage:
-            return
-        sessions = json.loads(stored.sessions)
-        if self.is_resumed or self.session.id == self._saved_session_id:  # It is known to exist.
-            _, earlier_tokens, earlier_micro_usd = self.session
-            sessions[self._conversation] = Session(
-                self.session.id, earlier_tokens + self.tokens, earlier_micro_usd + self.micro_usd
-            )
-        is_new_session = self._saved_usage is None and bool(self._saved_session_id)
-        with self._turn.peer.home.transaction(durable=is_new_session):
-            store = self._turn.peer.home[TurnStore]
-            store.update_turn(stored.id, engine=str(self._reported), sessions=json.dumps(sessions))
-            store.set_run_model(self._run_id, self._reported.model)
-            store.update_run(self._run_id, None, usage[1])
-        self._saved_usage = usage
-
-    def _write_log(self, text: str) -> None:
+    def write_log(self, text: str) -> None:
+        """Append a text to the turn's log, without the agent's secrets."""
         self._turn.write_log(mask_own_secrets(self._secrets.mask_stored(text)))

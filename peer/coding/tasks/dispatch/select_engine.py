@@ -1,4 +1,4 @@
-"""Select the engine for a task: the cheapest one for its level that is installed and available.
+"""Give the chain of engines a task's candidates, the cheapest for its level first.
 
 `peer.engines.selection.ranking` ranks the candidates. Each failed attempt escalates to
 the next level. An interrupted session is resumed with the same engine.
@@ -7,7 +7,7 @@ the next level. An interrupted session is resumed with the same engine.
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from peer.coding.tasks.dispatch.candidates import list_candidates
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
@@ -17,6 +17,7 @@ from peer.coding.tasks.storage.rows import AgentRun, Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.tasks import ReasonCode
 from peer.engines.acp.engine import AcpEngine
+from peer.engines.chain import EngineFailure, run_chain
 from peer.engines.environment import load_account
 from peer.engines.interface.engine import Engine
 from peer.engines.providers import describe_disabled_provider, list_providers
@@ -35,37 +36,48 @@ from peer.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
 from peer.home.local_peer import LocalPeer
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.records import record
 
 
-@record
-class EngineChoice:
-    """The engine (an agent program such as Claude Code) and model selected to run a task.
-
-    Attributes:
-        name: The engine's name in the settings.
-        engine: The engine.
-        model: The model, or empty for the engine's default.
-        previous_run: The session to resume, if any.
-    """
-
-    name: str
-    engine: Engine
-    model: str
-    previous_run: AgentRun | None = None
-
-
-def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoice | AttemptOutcome:
-    """Select the agent program that runs a task, preferring one whose session can be resumed.
+def try_engines(
+    peer: LocalPeer,
+    task: Task,
+    mode: SandboxMode,
+    run: Callable[[Candidate], AttemptOutcome | EngineFailure],
+    write_log: Callable[[str], None],
+) -> AttemptOutcome:
+    """Return the outcome of the first engine that works on a task, or the reason why none does.
 
     Args:
         peer: The local peer.
         task: The task to run.
         mode: The sandbox mode. "no-shell" excludes the engines that run inside the sandbox.
-
-    Returns:
-        The engine and model, or an outcome that says why no engine is available.
+        run: Runs one candidate.
+        write_log: Appends a line to the task's log.
     """
+    candidates = _select_candidates(peer, task, mode)
+    if isinstance(candidates, AttemptOutcome):
+        return candidates
+    failures = run_chain(peer, dict.fromkeys(candidates, ""), run, write_log)
+    if isinstance(failures, AttemptOutcome):
+        return failures
+    pauses = [(each.until_ms, each.error) for each in failures.values() if each.until_ms]
+    has_run = any(each.kind == "unusable" for each in failures.values())
+    if has_run or not pauses:  # Waiting improves neither a model nor an installation.
+        error = ". ".join(dict.fromkeys(each.error for each in failures.values()))
+        return AttemptOutcome(error=error, is_permanent=not has_run)
+    until_ms, reason = min(pauses)
+    names = ", ".join(dict.fromkeys(name for name, _ in failures))
+    return AttemptOutcome(
+        error=f"{ALL_PAUSED_REASON} for this task ({names}): {reason}",
+        reason_code="engines_paused",
+        retry_at_ms=until_ms,
+    )
+
+
+def _select_candidates(
+    peer: LocalPeer, task: Task, mode: SandboxMode
+) -> list[Candidate] | AttemptOutcome:
+    """Return the installed engines that may run a task, or an outcome if there is none."""
     is_own = is_own_task(peer, task)
 
     def find_obstacle(name: str, model: str) -> str:
@@ -79,24 +91,20 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
             return f"a task from an issue could read the login of {name}; choose another engine"
         return find_login_refusal(peer, name, model, is_own_task=is_own, is_confined=mode != "off")
 
-    previous = next(reversed(peer.home[TaskStore].list_runs(task)), None)
-    is_resumable = previous is not None and _is_resumable(previous)
-    if (
-        previous is not None
-        and not find_obstacle(previous.engine, previous.requested_model)
-        and is_resumable
-        and is_engine_available(peer, previous.engine, previous.requested_model)
-    ):
-        return EngineChoice(
-            previous.engine, get_engine(peer, previous.engine), previous.requested_model, previous
-        )
     candidates = list_candidates(peer, task.options, task.origin, task.failed_attempts)
+    previous = find_resumable_run(peer, task)
+    resumed = [Candidate(previous.engine, previous.requested_model)] if previous else []
     obstacles = {
         candidate: find_obstacle(*candidate)
-        for candidate in candidates
+        for candidate in (*resumed, *candidates)
         if is_engine_installed(peer, candidate.engine)
     }
-    permitted = [candidate for candidate, obstacle in obstacles.items() if not obstacle]
+    # A plain command is never told the model, so its run must not name one.
+    permitted = [
+        Candidate(name, "" if name in peer.settings[CUSTOM_ENGINES] else model)
+        for (name, model), obstacle in obstacles.items()
+        if not obstacle
+    ]
     is_chosen = task.is_foreign and candidates and (task.options.engine or task.options.model)
     if is_chosen and (
         refusal := find_choice_refusal(peer, candidates[0]) or obstacles.get(candidates[0])
@@ -105,27 +113,8 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
         if task.options.on and task.result is None:
             return AttemptOutcome(error=refusal, is_permanent=True)
         return reject_task(peer, task, refusal)
-    for name, model in permitted:
-        if is_engine_available(peer, name, model):
-            # A plain command is never told the model, so its session must not name one.
-            is_command = name in peer.settings[CUSTOM_ENGINES]
-            return EngineChoice(name, get_engine(peer, name), "" if is_command else model)
-    cooldowns = [
-        cooldown
-        for name, model in permitted
-        if is_engine_installed(peer, name) and (cooldown := get_cooldown(peer, name, model))
-    ]
-    if cooldowns:
-        until_ms, reason = min(cooldowns)
-        names = ", ".join(dict.fromkeys(name for name, _ in permitted))
-        return AttemptOutcome(
-            error=f"{ALL_PAUSED_REASON} for this task ({names}): {reason}",
-            reason_code="engines_paused",
-            retry_at_ms=until_ms,
-        )
-    if obstacles:
-        return reject_task(peer, task, next(iter(obstacles.values())))
-    return reject_task(peer, task, _describe_missing_engines(candidates))
+    reason = next(iter(obstacles.values()), _describe_missing_engines(candidates))
+    return permitted or reject_task(peer, task, reason)
 
 
 def _describe_missing_engines(candidates: Sequence[Candidate]) -> str:
@@ -133,9 +122,10 @@ def _describe_missing_engines(candidates: Sequence[Candidate]) -> str:
     return f"no suitable agent is installed ({names}); see `peer agent engines` for the fix"
 
 
-def _is_resumable(run: AgentRun) -> bool:
-    """Return whether an agent's session has an id and has not ended with an error."""
-    return bool(run.session_id) and (run.ended_at is None or not run.reason)
+def find_resumable_run(peer: LocalPeer, task: Task) -> AgentRun | None:
+    """Return a task's latest run if it has a session and has not ended with an error."""
+    run = next(reversed(peer.home[TaskStore].list_runs(task)), None)
+    return run if run and run.session_id and (run.ended_at is None or not run.reason) else None
 
 
 def reject_task(peer: LocalPeer, task: Task, reason: str) -> AttemptOutcome:

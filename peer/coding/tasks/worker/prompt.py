@@ -337,7 +337,9 @@ def build_opening_prompt(
         resumed: The one of them that is resumed, or None if a new session starts.
         has_tools: Whether the agent can call the task tools.
     """
-    if not earlier or earlier[-1].ended_at is not None:
+    last = earlier[-1] if earlier else None
+    takes_over = last and last.reason and last.attempt == attempt.task.attempt
+    if last is None or (last.ended_at is not None and not takes_over):
         return build_prompt(attempt, resumed, has_tools=has_tools)
     entries, _ = read_transcript(attempt.folder, _TRANSCRIPT_BYTES)
     last_run = [*takewhile(lambda entry: entry.kind != "session", reversed(entries))]

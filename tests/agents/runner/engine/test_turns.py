@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -15,132 +13,36 @@ import pytest
 from peer.agents.connections.secrets import save_secret
 from peer.agents.definition.engine_logins import LOGIN_PREFIX
 from peer.agents.definition.engine_options import check_engines
-from peer.agents.runner import launcher, lifecycle
-from peer.agents.runner.context import RunningTurn
-from peer.agents.runner.conversations import delete_finished_conversations
+from peer.agents.runner import lifecycle
 from peer.agents.runner.engine import run as engine
 from peer.agents.runner.engine import turn_run
 from peer.agents.runner.protection import protect_directory
 from peer.agents.status import list_agent_turns
 from peer.agents.turns.limits import build_agent_status, compute_remaining_budget, find_obstacle
-from peer.agents.turns.store import TurnRecord
 from peer.agents.watch import AgentWatch
 from peer.agents.workspace.reader import Workspace
-from peer.bus.mail.send import send_items
 from peer.engines.interface.driver import encode_event
 from peer.engines.interface.engine import STUCK_NOTE, EngineEvent
 from peer.engines.interface.transcript import TranscriptEntry
-from peer.engines.sandbox.launch import Launch
 from peer.engines.sandbox.probe import SandboxProblem
-from peer.home.config.settings import build_settings
 from peer.interfaces.views.action_items import list_action_items
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
-from soma_protocol.messages import Question
-from tests.agents.conftest import make_team
 from tests.support import homes
-from tests.support.turns import OWNER, Team
+from tests.support.agents.scripted_engines import (
+    ANSWER,
+    CHAT,
+    ECHO,
+    FAILURE,
+    OUTAGE,
+    REFUND,
+    SILENCE,
+    Rig,
+    rig,
+)
+from tests.support.turns import OWNER
 
-__all__ = ["make_team"]
-
-ANSWER = EngineEvent(ended=True, answer="42", tokens=10, micro_usd=300)
-OUTAGE = EngineEvent(ended=True, error="no route", error_kind="outage")
-FAILURE = EngineEvent(ended=True, error="the model refused")
-SILENCE = EngineEvent(text="It prints nothing for six minutes.")
-CHAT = EngineEvent(text="No, order 1043.")  # The owner writes this at that point.
-ECHO = EngineEvent(text="It reads its latest input.")
-REFUND = EngineEvent(calls=1, transcript=(TranscriptEntry("call", "refund 1042", "1", "shell"),))
-
-
-class Rig:
-    """An agent with the engines `first` and `second`, each of which prints its list of events."""
-
-    def __init__(self, team: Team) -> None:
-        self.team = team
-        self.directory = team.network.base / "clerk"
-        self.events: dict[str, list[EngineEvent]] = {"first": [ANSWER], "second": [ANSWER]}
-        self.started: list[str] = []
-        self.jobs: list[dict[str, Any]] = []
-        self.inputs: list[list[str]] = []  # For each process.
-        urls = {f"providers.{name}.url": "http://127.0.0.1:1" for name in self.events}
-        team[OWNER].settings = build_settings(urls)
-        self.configure()
-
-    def configure(self, **options: object) -> None:
-        defaults = {"function": "", "engines": ("first", "second:big"), "is_unconfined": True}
-        self.team.configure("clerk", **(defaults | options))
-
-    def start_process(self, peer: object, launch: Launch, *_: object) -> Mock:
-        self.jobs.append(json.loads(launch.command[-1]))
-        self.started.append(self.jobs[-1]["provider"]["name"])
-        self.inputs.append([])
-        return Mock(read_lines=self._print_events, write=self._read_input, stop=lambda: 0)
-
-    def _read_input(self, text: str, *, last: bool = False) -> bool:
-        self.inputs[-1] += [json.loads(text)] if text else []
-        return True
-
-    def _print_events(self, idle_s: float) -> Iterator[str | None]:
-        for event in self.events[self.started[-1]]:
-            if event is CHAT:
-                chat = Question(text=CHAT.text, is_chat=True)
-                send_items(self.team[OWNER], ["clerk"], [chat])
-                self.team.network.tick("clerk")
-                yield None
-            elif event is ECHO:
-                yield encode_event(EngineEvent(session="a", echo=self.inputs[-1][-1]))
-            elif event is SILENCE:
-                self.team.clock.advance(6 * 60_000)
-                yield None
-            elif self.jobs[-1]["resumed"] or not event.lost_session:
-                self.team.clock.advance(0 if event.ended else 10_000)
-                yield encode_event(event)
-                if event.lost_session:
-                    return
-
-    def ask(self, text: str = "How many?") -> TurnRecord:
-        self.team.api().send("clerk", text, kind="question")
-        return self.take_turn()
-
-    def take_turn(self) -> TurnRecord:
-        agent = self.team["clerk"]
-        self.team.clock.advance(20_000)
-        self.team.network.tick("clerk")
-        turn = lifecycle.begin_turn(agent)
-        assert turn is not None
-        launcher.write_briefing(agent, turn, launcher.get_turn_folder(agent.folder or "", turn.id))
-        result = engine.run_engines(RunningTurn(agent, self.team[OWNER], turn.id))
-        self.retry_at_ms = result.retry_at_ms
-        lifecycle.end_turn(agent, turn.id, result)
-        delete_finished_conversations(agent)
-        return self.team.list_turns("clerk")[-1]
-
-
-@pytest.fixture
-def rig(make_team: Callable[..., Team], monkeypatch: pytest.MonkeyPatch) -> Rig:
-    rig = Rig(make_team(clerk=lambda turn: None))
-    monkeypatch.setattr(turn_run, "start_process", rig.start_process)
-    monkeypatch.setattr(turn_run, "tie_process_tree", nullcontext)
-    monkeypatch.setattr(RunningTurn, "check_interrupt", lambda turn: None)
-    monkeypatch.setattr(launcher, "start_turn", lambda *_: None)
-    return rig
-
-
-@pytest.mark.costly
-@pytest.mark.parametrize("kind", ["login", "usage_limit", "outage"])
-def test_next_engine_takes_over_and_the_first_is_then_skipped(rig: Rig, kind: str) -> None:
-    """CONFINE-4."""
-    failure = EngineEvent(ended=True, error="no", error_kind=kind, tokens=5, micro_usd=100)  # type: ignore[arg-type]
-    rig.events["first"] = [failure]
-    turn = rig.ask()
-    assert (turn.outcome, turn.engine, turn.tokens, turn.micro_usd) == (
-        "done",
-        "second big",
-        15,
-        400,
-    )
-    assert rig.ask().outcome == "done"
-    assert rig.started == ["first", "second", "second"]
+__all__ = ["rig"]
 
 
 @pytest.mark.costly
@@ -163,13 +65,6 @@ def test_failover_raises_a_warning_until_the_first_engine_works_again(rig: Rig) 
 
 
 @pytest.mark.costly
-def test_ordinary_failure_uses_a_retry_and_no_fallback(rig: Rig) -> None:
-    rig.events["first"] = [EngineEvent(ended=True, error="the model refused")]
-    turn = rig.ask()
-    assert (turn.outcome, turn.is_postponed, rig.started) == ("failed", False, ["first"])
-
-
-@pytest.mark.costly
 def test_agent_without_a_working_engine_waits_and_tries_again_despite_the_cooldowns(
     rig: Rig,
 ) -> None:
@@ -179,15 +74,6 @@ def test_agent_without_a_working_engine_waits_and_tries_again_despite_the_cooldo
     assert (turn.is_postponed, turn.micro_usd, rig.retry_at_ms) == (True, 0, 0)
     rig.events["second"] = [ANSWER]
     assert rig.ask().outcome == "done"
-
-
-def test_agent_waits_for_the_earliest_end_of_a_usage_limit(rig: Rig) -> None:
-    reset_ms = rig.team.clock.wall_ms() + HOUR_MS
-    for name, at_ms in (("first", reset_ms + HOUR_MS), ("second", reset_ms)):
-        limit = EngineEvent(ended=True, error="no", error_kind="usage_limit", reset_at_ms=at_ms)
-        rig.events[name] = [limit]
-    assert rig.ask().is_postponed
-    assert rig.retry_at_ms == reset_ms
 
 
 def test_engine_that_keeps_retrying_is_given_up(rig: Rig) -> None:
@@ -280,17 +166,6 @@ def test_conversation_is_not_resumed_after_its_instructions_have_changed(rig: Ri
     (rig.directory / "AGENTS.md").write_text("Never refund.")
     rig.take_turn()
     assert [job["resumed"] for job in rig.jobs] == [False, False]
-
-
-def test_lost_session_is_replaced_in_the_same_turn_and_told_the_tool_calls(rig: Rig) -> None:
-    """RESUME-1, RESUME-2."""
-    rig.events["first"] = [EngineEvent(session="s", tokens=4), REFUND, FAILURE]
-    rig.ask()
-    rig.events["first"] = [EngineEvent(ended=True, error="gone", lost_session=True), ANSWER]
-    turn = rig.take_turn()
-    assert (turn.outcome, turn.tokens) == ("done", 10)
-    assert [job["resumed"] for job in rig.jobs] == [False, True, False]
-    assert all(text in rig.inputs[2][0] for text in ("How many?", "refund 1042"))
 
 
 def test_journal_has_each_foreign_tool_call_once_without_secrets(rig: Rig) -> None:
@@ -584,18 +459,6 @@ def test_invented_briefing_after_an_answer_is_removed(rig: Rig, rest: str, is_ke
     text = f"It costs 30 euros.\n\n{rest}"
     rig.events = {"first": [EngineEvent(ended=True, answer=text)]}
     assert rig.ask("What is the price?").summary == (text if is_kept else "It costs 30 euros.")
-
-
-@pytest.mark.parametrize("second", [ANSWER, OUTAGE, None])
-def test_turn_without_an_answer_goes_to_the_next_engine_or_fails(
-    rig: Rig, second: EngineEvent | None
-) -> None:
-    """BRIEF-5."""
-    unusable = EngineEvent(ended=True, error="it only copies", error_kind="unusable")
-    rig.events = {"first": [unusable], "second": [second or unusable]}
-    turn = rig.ask()
-    assert rig.started == ["first", "second"]
-    assert (turn.outcome, turn.is_postponed) == ("done" if second is ANSWER else "failed", False)
 
 
 @pytest.mark.parametrize("kind", ["login", "outage", ""])

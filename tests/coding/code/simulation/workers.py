@@ -10,7 +10,6 @@ from __future__ import annotations
 from peer.bus.mail.updates import flush_outbox
 from peer.coding.tasks.budgets.limits import remaining_micro_usd
 from peer.coding.tasks.dispatch import assign
-from peer.coding.tasks.dispatch.select_engine import select_engine
 from peer.coding.tasks.lifecycle import merge_state
 from peer.coding.tasks.lifecycle.kept_work import get_attempt_code
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
@@ -33,6 +32,7 @@ from tests.coding.code.simulation.state import ENGINE, ScriptedAgent, TaskLedger
 from tests.simulation.simulator.faults.machines import make_kill_action
 from tests.simulation.simulator.instance import Instance
 from tests.simulation.simulator.world import World
+from tests.support.tasks.engine_choice import name_engine
 from tests.support.tasks.submit import add_task
 
 SQUAD = "dev"  # All initial peers belong to this squad.
@@ -166,9 +166,7 @@ def _charge_agent(world: World, peer: LocalPeer, agent: ScriptedAgent) -> Attemp
 
 def _start_agent(world: World, instance: Instance, peer: LocalPeer, task: Task) -> None:
     task = task._replace(code=get_attempt_code(peer, task))
-    if task.method == AGENT and isinstance(
-        no_engine := select_engine(peer, task, "on"), AttemptOutcome
-    ):
+    if task.method == AGENT and (no_engine := name_engine(peer, task)).error:
         _finish_task(peer, task, no_engine)
         return
     rng = world.make_rng("agent", instance.name, task.id, task.attempt)

@@ -15,8 +15,6 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-from peer.coding.tasks.dispatch.select_engine import select_engine
-from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.policy.confinement import is_own_task
 from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.engines.acp.engine import CustomAcpEngine
@@ -31,6 +29,7 @@ from soma_protocol.errors import UsageError
 from tests.support.agents.config_files import write_files
 from tests.support.network import FolderNetwork
 from tests.support.tasks import submit
+from tests.support.tasks.engine_choice import name_engine
 
 Json = dict[str, Any]
 CONFIG = ".config/opencode/opencode.jsonc"
@@ -223,6 +222,5 @@ def test_command_with_a_built_in_name_does_not_expose_its_login_to_another_peer(
         {f"engines.{name}": quote_argument(sys.executable), "work.hosts": "example.com"}
     )
     task = submit.add_task(peer, "Do it.", options=TaskOptions(engine=name))
-    outcome = select_engine(peer, task._replace(submitter="scout@lab"), "on")
-    assert isinstance(outcome, AttemptOutcome)
+    outcome = name_engine(peer, task._replace(submitter="scout@lab"))
     assert outcome.error == find_login_refusal(peer, name, "", is_own_task=False)
