@@ -84,6 +84,20 @@ def test_next_engine_replaces_a_program_that_cannot_start(rig, work):
     assert (status.state, status.usage, rig.started) == ("done", (10, 300), ["first", "second"])
 
 
+def test_fallback_that_cannot_start_does_not_lose_the_steps_of_the_first_engine(rig, work):
+    def fail_second():
+        if rig.started[-1] == "second":
+            raise PermissionError(13, "Permission denied")
+
+    rig.on_start = fail_second
+    rig.events["first"] = [REFUND, OUTAGE]
+    assert work.start().state == "waiting"
+    rig.team.clock.advance(HOUR_MS)
+    rig.events["first"] = [ANSWER]
+    assert work.repeat().state == "done"
+    assert "refund 1042" in rig.inputs[-1][0]
+
+
 def test_work_waits_for_the_earliest_end_of_a_usage_limit(rig, work):
     """CONFINE-4."""
     reset_ms = rig.team.clock.wall_ms() + HOUR_MS

@@ -161,8 +161,12 @@ class _TaskRun(EngineSupervisor[AttemptOutcome]):
         )
 
     def end_run(self, result: AttemptOutcome | EngineFailure) -> None:
-        """End the run. A postponed one stays open, so that it can be resumed."""
-        if result.until_ms if isinstance(result, EngineFailure) else result.retry_at_ms is not None:
+        """End the run. An interrupted one stays open, so that the next one continues its work."""
+        if isinstance(result, EngineFailure):
+            is_interrupted = result.kind != "unusable"
+        else:
+            is_interrupted = result.retry_at_ms is not None
+        if is_interrupted:
             self._store.end_run(self.run_id, result.error, None)
             self.handle_state("paused")
         else:
