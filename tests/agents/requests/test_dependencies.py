@@ -410,7 +410,7 @@ def test_confined_turn_cannot_pass_on_the_answer_of_another_request(team: Team) 
 
 def submit(office: Office, to: str, after: str) -> str:
     arguments = {"to": to, "text": "Use it.", "kind": "question", "after": after}
-    return str(send.run(office.network.peers["kay"], arguments).value.ids[0])
+    return str(send.run(office.network.peers["kay"], arguments).ids[0])
 
 
 def answer_owner(office: Office, text: str) -> str:
@@ -511,7 +511,7 @@ def test_coding_session_cannot_pass_on_the_answer_to_its_users_question(team: Te
     arguments = {"to": "writer", "text": "Repeat it.", "kind": "question"}
     with pytest.raises(HumanNeededError, match="only your user"):
         send.run(session, arguments | {"after": ask(team, "lawyer")})
-    own_ids = send.run(session, arguments | {"to": "lawyer"}).value.ids
+    own_ids = send.run(session, arguments | {"to": "lawyer"}).ids
     send.run(session, arguments | {"after": own_ids})
     team.run(4)
     assert list_given(team) == [[("lawyer", RULE)]]
@@ -527,3 +527,26 @@ def test_too_many_requests_are_refused(team: Team) -> None:
 def test_tool_takes_one_id_as_text(given: str, ids: tuple[str, ...]) -> None:
     schema = {"properties": {"after": {"type": "array", "items": {"type": "string"}}}}
     assert read_arguments(schema, {"after": given}) == {"after": ids}
+
+
+def test_step_waits_again_after_a_reply_from_another_machine(office: Office) -> None:
+    """ASSIGN-5."""
+    network = office.network
+    kay = network.peers["kay"]
+
+    def answer(text: str) -> None:
+        office.begin_turn()
+        office.end_turn(text=text)
+        network.run_rounds(2, hours=0)
+
+    first_id = office.receive("kay", Question(text="What is the law?"))
+    [other_id] = network.send("kay", "ben", Question(text="Price?")).ids
+    [last_id] = send(kay, ["reader"], "Write.", kind="question", after=[first_id, other_id]).ids
+    answer("Old law.")
+    office.receive("desk", Question(text="Wrong country."), re=first_id)
+    network.tick("kay")
+    network.send("ben", "kay", Answer(text="4 euros."), re=other_id, thread=other_id)
+    network.run_rounds(2, hours=0)
+    assert [wait.id for wait in find_request(kay, last_id).waiting_for] == [first_id]
+    answer("New law.")
+    assert any("New law." in get_text(message) for message in network.messages("reader"))

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from functools import partial
 from pathlib import Path
+
+import pytest
 
 from tests.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.engines.programs.programs.account import AgentAccount
@@ -183,3 +186,39 @@ def test_engine_reads_and_uploads_the_file_of_a_reply(account: AgentAccount, age
             assert clerk.ask()["outcome"] == "done", clerk.read_logs()
     assert ("KILO" in results[1], "PROPFIND" in results[2]) == (True, True), results
     assert [request.body for request in requests] == ["", "KILO"]
+
+
+@for_each_engine
+@pytest.mark.extensions("coding")
+def test_engine_reads_only_the_tracked_files_of_its_repository(
+    account: AgentAccount, agent: str
+) -> None:
+    """TEAM-83."""
+    clerk = EngineAgent(account)
+    shop = Path(account.env["HOME"], "code/my shop")
+    create_shop(shop)
+    git = partial(subprocess.run, cwd=shop, env=account.env, check=True, capture_output=True)
+    git(["git", "init"])
+    git(["git", "add", "."])
+    git(["git", "-c", "user.name=A", "-c", "user.email=a@example.org", "commit", "-m", "Start"])
+    git(["git", "remote", "add", "origin", "https://CONFIDENTIAL@example.org/shop"])
+    secrets = [shop / ".env", shop / "local/key.txt", shop / ".git/config"]
+    (shop / "local").mkdir()
+    for path in secrets[:2]:
+        path.write_text("CONFIDENTIAL\n")
+    steps = [
+        read_file(agent, shop / "prices.txt"),
+        *search_files(agent, shop),
+        *(read_file(agent, path) for path in (*secrets, shop / "link.txt")),
+        write_file(agent, shop / "prices.txt", "PLANTED"),
+        shell_call(agent, f"cd '{shop}'; grep -r CONF .; rm prices.txt"),
+    ]
+
+    def respond(request: ModelRequest) -> ModelResponse:
+        return poll_running_command(request) or (steps.pop(0) if steps else "Done.")
+
+    with use_model(clerk, respond, "--engine", agent, "--repo", str(shop)) as model:
+        assert clerk.ask("Read it.")["outcome"] == "done", clerk.read_logs()
+    assert ("KILO" in model.requests[-1].body, steps) == (True, [])
+    assert not any("CONFIDENTIAL" in request.body for request in model.requests)
+    assert (shop / "prices.txt").read_text() == "KILO\n"
