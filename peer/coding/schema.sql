@@ -201,6 +201,7 @@ CREATE INDEX IF NOT EXISTS task_due ON task (open_dependencies + awaiting_approv
 CREATE INDEX IF NOT EXISTS task_scheduled ON task (not_before_ms) WHERE state = 'scheduled';
 CREATE INDEX IF NOT EXISTS task_cause ON task (cause) WHERE cause IS NOT NULL;
 CREATE INDEX IF NOT EXISTS task_running ON task (slot) WHERE state = 'running';
+CREATE INDEX IF NOT EXISTS task_occupied ON task (slot) WHERE state = 'running' OR slot IS NOT NULL;
 -- These conditions use OR, because SQLite builds a temporary table for an IN list on every write.
 CREATE INDEX IF NOT EXISTS task_finished ON task (since_ms)
     WHERE state = 'done' OR state = 'failed' OR state = 'cancelled';

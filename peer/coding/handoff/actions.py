@@ -13,18 +13,15 @@ from peer.coding.handoff.returned_turns import (
 )
 from peer.coding.handoff.take_back import ReturnOutcome, ReturnPlan
 from peer.coding.tasks.dispatch.launcher import start_worker
-from peer.coding.tasks.operations.task import get_task
 from peer.coding.tasks.storage.options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
-from peer.coding.tasks.syncing import start_worker_for, sync_tasks
+from peer.coding.tasks.syncing import await_saved_work, start_worker_for, sync_tasks
 from peer.coding.tasks.views.models import TaskSummary
-from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 
 STOP_WAIT_MS = 120_000
-_POLL_INTERVAL_MS = 1_000
 
 
 def hand_off(
@@ -117,15 +114,13 @@ def take_back_handoff(
             log(f"the agent was told to stop; `peer task retry {task.id[:8]}` restarts it")
         raise
     start_worker(peer)
-    attempts = peer.home[TaskStore].list_attempts(task)
-    is_lost = bool(attempts) and attempts[-1].outcome in ("lease_expired", "moved")
     session = find_open_session(peer, task)
     return take_back.ReturnOutcome(
         task=task.id,
         directory=plan.directory,
         files=tuple(file.path for file in plan.diff.files),
         conflicts=plan.conflicts,
-        is_complete=take_back.is_settled(plan.step.task) and not is_lost,
+        is_complete=take_back.is_settled(plan.step.task),
         session=session,
         resume_command=None if session else format_resume_command(task),
         omissions=tuple(list_returned_turns(peer, task).omissions),
@@ -141,20 +136,10 @@ def _stop_handoff(
     if take_back.is_settled(task) or not may_wait:
         return task
     log(f"stopping the agent; waiting up to {STOP_WAIT_MS // 1_000} s for its work")
-    deadline_ms = peer.clock.monotonic_ms() + STOP_WAIT_MS
-    warning = None
-    while not take_back.is_settled(task):
-        if peer.clock.monotonic_ms() >= deadline_ms:
-            if warning:
-                log(warning)
-            summary = get_task(peer, task.id)
-            name = summary.coordinator if task.pending_action else summary.worker
-            choice = "take the last work received" if task.latest_commit else "go on without it"
-            raise SomaError(
-                f"{name} has not delivered its work and may be offline, so nothing was changed",
-                f"try again later, or {choice} with `peer handoff back {task.id[:8]} --no-wait`",
-            )
-        sleep_ms(_POLL_INTERVAL_MS)
-        warning = sync_tasks(peer)
-        task = take_back.request_stop(peer, task)
-    return task
+    if delay := await_saved_work(peer, task, STOP_WAIT_MS):
+        choice = "take the last work received" if task.latest_commit else "go on without it"
+        raise SomaError(
+            f"{delay} and may be offline, so nothing was changed",
+            f"try again later, or {choice} with `peer handoff back {task.id[:8]} --no-wait`",
+        )
+    return peer.home[TaskStore].get(task.id)

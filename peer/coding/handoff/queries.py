@@ -4,6 +4,5 @@
 OPEN_HANDOFFS = """
 SELECT id FROM task WHERE submitter = '' AND json_extract(origin, '$.is_handoff')
     AND json_extract(options, '$.repo') = ? AND json_extract(code, '$.merged') IS NOT 1
-    AND (state NOT IN ('cancelled', 'failed')
-        OR reason_code = 'taking_back' AND json_extract(origin, '$.taken_back') IS NULL)
+    AND state NOT IN ('cancelled', 'failed')
 """

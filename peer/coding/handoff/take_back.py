@@ -1,6 +1,6 @@
 """Return the work of a handoff to the user's files, as uncommitted changes.
 
-`request_stop` has the agent deliver its work. `plan_return` merges that work with the user's later
+`request_stop` cancels the task, which saves its work. `plan_return` merges that with the user's
 edits in the mirror, and `apply_return` writes the result once the user has confirmed its diff.
 Unlike a merge of tasks, this takes unfinished work too, so it runs no check.
 
@@ -117,7 +117,7 @@ class ReturnOutcome(JsonModel):
 def select_handoff(peer: LocalPeer, prefix: str = "") -> Task:
     """Return the handoff with an ID prefix, or else the one of the current working tree.
 
-    If none is open, that is the latest if it was taken back, so that the command can be repeated.
+    If none is open, that is the latest if it was cancelled or taken back.
 
     Raises:
         NotFoundError: There is no such handoff.
@@ -136,7 +136,9 @@ def select_handoff(peer: LocalPeer, prefix: str = "") -> Task:
     worktree = find_current_worktree(peer)
     local = [task for task in handoffs if not worktree or task.options.repo == worktree]
     candidates = [task for task in local if task.is_open_handoff]
-    candidates = candidates or [task for task in local[-1:] if task.origin.taken_back]
+    candidates = candidates or [
+        task for task in local[-1:] if task.origin.taken_back or task.is_cancelled
+    ]
     if len(candidates) > 1:
         ids = ", ".join(task.id[:8] for task in candidates)
         raise UsageError(f"several handoffs are open: {ids}", "run `peer handoff back ID`")
@@ -150,15 +152,16 @@ def select_handoff(peer: LocalPeer, prefix: str = "") -> Task:
 def is_settled(task: Task) -> bool:
     """Return whether a task is known to produce no further work unless the user acts."""
     actions = {command.action for command in task.pending_commands}
-    return task.state in SETTLED_STATES and actions <= {"tell", "stop", "cancel", "merged"}
+    is_idle = task.state in SETTLED_STATES and not task.is_saving
+    return is_idle and actions <= {"tell", "cancel", "merged"}
 
 
 def request_stop(peer: LocalPeer, task: Task) -> Task:
-    """Ask an active handoff to stop and deliver its work, if necessary, and return its row."""
+    """Cancel a handoff that is still active, and return its row."""
     task = peer.home[TaskStore].get(task.id)
-    if is_settled(task) or task.is_stopping or task.pending_action in ("stop", "cancel"):
+    if is_settled(task) or task.is_cancelled:
         return task
-    return submit_command(peer, task, "stop")
+    return submit_command(peer, task, "cancel")
 
 
 def plan_return(peer: LocalPeer, task: Task, *, with_markers: bool = False) -> ReturnPlan:

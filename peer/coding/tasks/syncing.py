@@ -75,6 +75,29 @@ def complete_tick(peer: LocalPeer) -> None:
         raise SomaError("this peer is paused; see `peer status`")
 
 
+def await_saved_work(peer: LocalPeer, task: Task, timeout_ms: int) -> str | None:
+    """Wait for the work of a task that was just cancelled.
+
+    Returns:
+        A sentence that names the peer from which the work has not arrived in time, or None.
+    """
+    from peer.coding.tasks.dispatch.launcher import start_worker
+
+    deadline_ms = peer.clock.monotonic_ms() + timeout_ms
+    warning = None
+    if task.is_saving:
+        start_worker(peer)
+    while task.is_saving or task.pending_action == "cancel":
+        if peer.clock.monotonic_ms() >= deadline_ms:
+            name = peer.short_name(task.assignee or task.coordinator or peer.address)
+            cause = f" ({warning})" if warning else ""
+            return f"{name} has not delivered the work of task {task.id[:8]} yet{cause}"
+        sleep_ms(2 * POLL_INTERVAL_MS)
+        warning = sync_tasks(peer)
+        task = peer.home[TaskStore].get_by_row_id(task.row_id)
+    return None
+
+
 def start_worker_for(peer: LocalPeer, tasks: Sequence[Task]) -> list[TaskSummary]:
     """Start a worker if any task can run, and return the summaries of some changed tasks."""
     from peer.coding.tasks.dispatch.launcher import start_worker

@@ -33,11 +33,8 @@ from peer.coding.tasks.storage.options import SourceSession, TaskOptions, TaskOr
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.session_tasks import list_updates, record_submitted_task
 from peer.coding.tasks.storage.worker_files import slot_lock_name
-from peer.coding.tasks.submission.commands import submit_command
 from peer.coding.tasks.task_paths import get_task_dir
-from peer.coding.tasks.views.tasks import summarize_task
 from peer.coding.tasks.worker.attempt import Attempt
-from peer.coding.tasks.worker.loop import recover_orphaned_tasks
 from peer.engines.interface.conversation import Conversation, ConversationEntry
 from peer.engines.interface.transcript import TranscriptEntry, append_transcript
 from peer.home.caller import Caller
@@ -209,7 +206,7 @@ def test_repeat_completes_an_interrupted_update(shop: RepositoryPeer) -> None:
 def test_running_agent_stops_and_its_late_work_is_offered(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HANDOFF-20, HANDOFF-23."""
+    """HANDOFF-23."""
     shop = squad.shop
     marker = shop.repo.parent / "working"
     script = f"RUN {WORK}; touch {marker}; sleep 60; echo 11 >> draft END"
@@ -228,6 +225,7 @@ def test_running_agent_stops_and_its_late_work_is_offered(
 
     monkeypatch.setattr(Attempt, "check_interrupt", stop_once_working)
     squad.run_night(task, state="cancelled")
+    squad.step(squad.coordinator, shop.peer)
     assert [item.subject for item in list_result_items(shop.peer)] == [task.id[:8]]
     task = take_back(shop)
     assert (task.attempt, task.is_open_handoff, read_draft(shop.repo)[-1]) == (1, False, 10)
@@ -310,29 +308,13 @@ def test_command_waits_for_the_work_of_a_running_agent(shop: RepositoryPeer) -> 
     assert read_draft(shop.repo)[-1] == 10
 
 
-def test_files_of_a_dead_worker_are_saved_without_running_its_agent(shop: RepositoryPeer) -> None:
+def test_cancelled_handoff_is_closed_but_can_be_taken_back(shop: RepositoryPeer) -> None:
     task = hand_off(shop)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(
-            "peer.coding.tasks.worker.work._save_work", Mock(side_effect=KeyboardInterrupt)
-        )
-        with pytest.raises(KeyboardInterrupt):
-            shop.run_agents(f"{WORK}; exit 1")
-    assert summarize_task(shop.peer, shop.reload(task)).lifecycle == "dead"
-    task = request_stop(shop.peer, task)
-    assert task.is_stopping
-    assert summarize_task(shop.peer, task).lifecycle == "idle", "a requested stop is no crash"
-    recover_orphaned_tasks(shop.peer)
-    shop.run_agents("echo 11 >> draft")
+    shop.run_agents(f"{WORK}; exit 1")
+    shop.cli("task", "cancel", task.id, "--as", "core")
+    assert not shop.reload(task).is_handed_off
+    assert not any(list_result_items(shop.peer))
     assert (take_back(shop).state, read_draft(shop.repo)[-1]) == ("cancelled", 10)
-
-
-def test_stopped_handoff_continues_after_a_retry(shop: RepositoryPeer) -> None:
-    task = request_stop(shop.peer, hand_off(shop))
-    assert (task.state, task.is_open_handoff) == ("cancelled", True)
-    submit_command(shop.peer, task, "retry")
-    shop.run_until_idle(FINISH)
-    assert shop.reload(task).state == "done"
 
 
 def test_failed_write_is_rolled_back(shop: RepositoryPeer) -> None:
@@ -360,36 +342,6 @@ def test_failed_write_is_rolled_back(shop: RepositoryPeer) -> None:
     assert (read_files(shop.repo), read_modes()) == before
     assert apply_return(shop.peer, plan_return(shop.peer, task), paths).is_merged
     assert (shop.repo / "old").is_symlink()
-
-
-@pytest.mark.parametrize("is_discarded", [False, True])
-def test_cancelled_agent_keeps_its_work_until_a_second_cancellation(
-    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch, is_discarded: bool
-) -> None:
-    """HANDOFF-72."""
-    shop = squad.shop
-    marker = shop.repo.parent / "working"
-    task = hand_off(shop, f"RUN {WORK}; touch {marker}; sleep 60 END", squad="dev", on="scout")
-    check_interrupt = Attempt.check_interrupt
-
-    def cancel_once_working(attempt: Attempt) -> AttemptOutcome | None:
-        if marker.exists():
-            marker.unlink()
-            submit_command(shop.peer, task, "cancel")
-            run_tick(squad.coordinator)
-        return check_interrupt(attempt)
-
-    monkeypatch.setattr(Attempt, "check_interrupt", cancel_once_working)
-    squad.run_night(task, state="cancelled")
-    assert shop.reload(task).is_open_handoff
-    if is_discarded:
-        shop.cli("task", "cancel", task.id, "--as", "core")
-    else:
-        take_back(shop)
-    squad.step(squad.coordinator, shop.peer)
-    task = shop.reload(task)
-    assert (task.is_open_handoff, task.pending_action) == (False, None)
-    assert read_draft(shop.repo)[-1] == (9 if is_discarded else 10)
 
 
 @pytest.mark.parametrize(

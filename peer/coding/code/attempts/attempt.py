@@ -41,8 +41,9 @@ from peer.coding.tasks.repository.repositories import (
     open_mirror,
 )
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
-from peer.coding.tasks.storage.rows import NO_METADATA, TaskAttempt
+from peer.coding.tasks.storage.rows import NO_METADATA, ResultMetadata, TaskAttempt
 from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.transfer.artifacts import unpack_received
 from peer.coding.tasks.turns.task_records import select_registries
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.coding.tasks.worker.attempt import SETUP_OUTPUT, Attempt
@@ -158,9 +159,15 @@ class RepositoryAttempt(Attempt):
         Path(self.inputs_directory, SETUP_OUTPUT).write_bytes(result.output.encode())
         return None
 
-    def has_workspace(self) -> bool:
-        """Return whether the task has a checkout, or the state of one."""
-        return worktree.load_state(self.folder) is not None
+    def save_after_cancellation(self, metadata: ResultMetadata) -> AttemptOutcome:
+        """Save the checkout as a commit, unless another worker has continued the task since."""
+        outcome = AttemptOutcome(metadata=metadata)
+        state = worktree.load_state(self.folder)
+        latest = self.task.code.saved or ""
+        if not (state and state.commit and latest in (state.source, state.saved or state.source)):
+            return outcome
+        self.task = unpack_received(self.peer, self.task)
+        return self.save_workspace(outcome, was_refused=True)
 
     def save_workspace(self, outcome: AttemptOutcome, *, was_refused: bool) -> AttemptOutcome:
         """Save the working directory as a commit, and describe that in the outcome's metadata."""
@@ -172,7 +179,7 @@ class RepositoryAttempt(Attempt):
         with peer.home.transaction():
             current = peer.home[TaskStore].get_by_row_id(task.row_id)
             is_same_attempt = (current.term, current.attempt) == (task.term, task.attempt)
-            if is_same_attempt and current.state == "running" and not current.carried_term:
+            if is_same_attempt and current.state == task.state and not current.carried_term:
                 peer.home[TaskStore].set_code(current, replace(current.code, saved=saved))
         # After a crash in a further turn, the checkout must be recognised as the latest work.
         self.task = task._replace(code=replace(task.code, saved=saved))

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Annotated
 from peer.coding.code.results import refresh_results
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.store import TaskStore
-from peer.coding.tasks.syncing import start_worker_for, sync_tasks
+from peer.coding.tasks.syncing import await_saved_work, start_worker_for, sync_tasks
 from peer.interfaces.formatting.output import sanitize_line
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id, Param
 from peer.platform.shell import quote_argument
-from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.errors import NotFoundError, SomaError, TimedOutError, UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from peer.home.local_peer import LocalPeer
 
 Branch = Annotated[str, Param(metavar="BRANCH")]
+_SAVE_WAIT_MS = 20_000
 
 
 @operation(
@@ -70,6 +71,7 @@ def read_diff(
         raise UsageError("--path shows a file of one task; add the task's ID")
     warning = sync_tasks(peer)
     store = peer.home[TaskStore]
+    warning = (_await_work(peer, id) if id else None) or warning
     if path:
         change = diff.read_file_diff(peer, store.get(id), path)
         if not change.files:
@@ -95,6 +97,15 @@ def read_diff(
     others, error = _split_failures(change.failures)
     lines = format_diff(change, with_patches=not stat)
     return Result(change, lines, [*warnings, *others], document, error)
+
+
+def _await_work(peer: LocalPeer, id: str) -> str | None:
+    """Wait for a cancelled task's files. Return a warning if only earlier work has arrived."""
+    delay = await_saved_work(peer, peer.home[TaskStore].get(id), _SAVE_WAIT_MS)
+    task = peer.home[TaskStore].get(id)
+    if delay and not (task.latest_commit or task.result_metadata.files):
+        raise TimedOutError(delay, "try again later")
+    return delay
 
 
 def _split_failures(failures: Sequence[QueueFailure]) -> tuple[list[str], SomaError | None]:
@@ -236,8 +247,9 @@ def fetch_task(
     """
     from peer.coding.code.merging.results import fetch_result
 
+    warning = _await_work(peer, id)
     fetched = fetch_result(peer, id, into or None, branch or None)
-    return Result(fetched, _format_fetched(fetched))
+    return Result(fetched, _format_fetched(fetched), [warning])
 
 
 def _format_fetched(fetched: FetchResult) -> Iterator[str]:

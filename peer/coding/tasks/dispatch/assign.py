@@ -74,7 +74,15 @@ from soma_registry.batch import get_batching
 # The rest of a message is for the task's notes, its context and its result.
 _MAX_TEXT_BYTES = limits.relayed_bytes_max // 3
 # After these outcomes, the same worker continues in its worktree and agent session.
-_CONTINUED_OUTCOMES = ("question", "conflict", "check_failed", "rejected", "landed", "done")
+_CONTINUED_OUTCOMES = (
+    "question",
+    "conflict",
+    "check_failed",
+    "rejected",
+    "landed",
+    "done",
+    "cancelled",
+)
 
 
 def select_coordinator(peer: LocalPeer, options: TaskOptions) -> str:

@@ -139,12 +139,12 @@ def holds_attempt(peer: LocalPeer, task: Task) -> bool:
     return task.is_replica and task.runs_here
 
 
-def stop_assignment(peer: LocalPeer, task: Task, reason: str) -> None:
-    """Have the local attempt end and report any work that it has done, in a transaction."""
-    if task.state == "running" and task.runs_here:
-        peer.home[TaskStore].update(task.row_id, reason=reason, reason_code="taking_back")
-    else:
-        transitions.end_assignment(peer, task, "decline", reason)
+def save_cancelled_attempt(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
+    """End any local attempt, and have a worker deliver the task's files. Call in a transaction."""
+    store = peer.home[TaskStore]
+    store.update(task.row_id, **transitions.assign_saving(task))
+    store.update(task.row_id, reason=record.reason, reason_code=record.reason_code, carried_term=0)
+    store.set_replica_state(task, "cancelled", peer.clock.wall_ms())
 
 
 def report_stopped_attempt(peer: LocalPeer, task: Task) -> None:

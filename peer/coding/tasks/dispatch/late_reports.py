@@ -464,7 +464,7 @@ def _finish_attempt(
     store = peer.home[TaskStore]
     worker = metadata.by or peer.address
     if (task.state, task.assignee, task.attempt) != ("running", worker, report.attempt):
-        if task.state == "running" and not task.is_stopping:
+        if task.state == "running":
             kept_work.release_attempt(peer, task)
         task = store.get_by_row_id(task.row_id)
         if task.state not in ("waiting", "open"):

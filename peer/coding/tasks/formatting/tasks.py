@@ -101,8 +101,9 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
     if task.state == "cancelled" and (task.handoff or task.reason_code == "stopped"):
         # The user gave no reason.
         reason = _describe_remaining_step(task, "") if task.handoff else ""
+    if task.is_saving:
+        reason += f"; {sanitize_line(task.worker or '')} has not saved its work yet"
     return _STATE_TEXTS[task.state].format(
-        ended="stopped" if task.handoff else "cancelled",
         progress=progress,
         start_time=start_time,
         reason=reason,
@@ -147,7 +148,7 @@ _STATE_TEXTS = {
     "review": "has a result for you to review{reason}",
     "moved": "is no longer handled here{reason}",
     "failed": "failed{reason}",
-    "cancelled": "was {ended}{reason}",
+    "cancelled": "was cancelled{reason}",
 }
 
 

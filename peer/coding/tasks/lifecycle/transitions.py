@@ -21,6 +21,7 @@ from peer.coding.tasks.lifecycle.evidence import derive_evidence
 from peer.coding.tasks.lifecycle.updates import MAX_LESSON_CHARS, report_to_coordinator
 from peer.coding.tasks.storage.lessons import LessonStore
 from peer.coding.tasks.storage.rows import (
+    AWAITING_SLOT,
     LOCAL_WORKERS,
     NO_METADATA,
     UNASSIGNED,
@@ -47,6 +48,7 @@ _DECLINE_DELAY_STEP_MS = 2 * 60_000
 _MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
 _TEMPORARY_REASONS: tuple[ReasonCode, ...] = ("engines_paused",)
+_UNFINISHED_STATES = ("waiting", "open", "running", "needs_input")  # These have no result.
 MAX_INTERRUPTIONS = 20  # A task fails permanently after this many interrupted attempts.
 _EVENT_REQUIREMENTS: dict[Event, str] = {
     "cancelled": "only an unfinished or unmerged task can be cancelled",
@@ -493,29 +495,54 @@ def apply_cancellation(
 ) -> bool:
     """Cancel a task and take its unmerged commits off the integration branch, in a transaction.
 
+    The cancellation never waits for a worker. One that may have unsaved files remains the task's
+    assignee until it has saved them; see `Task.is_saving`.
+
     Returns:
         False if the task cannot be cancelled in its state, or another peer coordinates it.
     """
+    changes: TaskChanges = {"reason": reason, "reason_code": reason_code}
+    if worker := _find_unsaved_worker(peer, task):
+        changes["assignee"] = worker
+    if worker == peer.address:
+        changes |= assign_saving(task)
     if not is_allowed(task, "cancelled"):
         return False
-    if not peer.home[TaskStore].apply_event(
-        task, "cancelled", peer.clock.wall_ms(), reason=reason, reason_code=reason_code
-    ):
+    if not peer.home[TaskStore].apply_event(task, "cancelled", peer.clock.wall_ms(), **changes):
         return False
     merge_state.withdraw_commits(peer, task)
     kept_work.refuse_earlier_work(peer, task)
     return True
 
 
-def stop_handoff(peer: LocalPeer, task: Task) -> None:
-    """Cancel an active handoff once any attempt has delivered its work, in a transaction."""
-    if not task.origin.is_handoff or task.state in tasks.SETTLED_STATES:
-        return
-    reason = "stopped to be taken back"
-    if task.state == "running":
-        peer.home[TaskStore].update(task.row_id, reason=reason, reason_code="taking_back")
-    else:
-        apply_cancellation(peer, task, reason, "taking_back")
+def _find_unsaved_worker(peer: LocalPeer, task: Task) -> str:
+    """Return the address of the peer whose workspace may have files that the task lacks, or ""."""
+    attempts = peer.home[TaskStore].list_attempts(task)
+    has_files = peer.folder and not (task.discards_changes or task.method in tasks.BUILTIN_METHODS)
+    if not (has_files and attempts) or task.state not in _UNFINISHED_STATES:
+        return ""
+    _, worker, outcome = attempts[-1]
+    # In a repository, each attempt saves its work, unless its worker was lost.
+    is_unsaved_question = outcome == "question" and task.result_metadata.changed is None
+    was_killed = not worker and (task.interruptions or is_unsaved_question)
+    is_unsaved = task.state == "running" or outcome == "lease_expired" or was_killed
+    return (worker or peer.address) if is_unsaved or not task.options.repo else ""
+
+
+def assign_saving(task: Task) -> TaskChanges:
+    """Return the columns with which a local worker saves a task's files, after any attempt ends."""
+    return {"assignee": LOCAL_WORKERS, "slot": AWAITING_SLOT if task.slot is None else task.slot}
+
+
+def end_saving(peer: LocalPeer, task: Task, problem: str) -> None:
+    """Release the worker of a cancelled task, in a transaction. `problem` names unsaved files."""
+    store = peer.home[TaskStore]
+    if task.is_replica:
+        report_to_coordinator(peer, task, "decline", problem)
+    if problem:
+        reason = problem if task.reason_code == "stopped" else f"{task.reason}; {problem}"
+        store.update(task.row_id, reason=reason)
+    store.update(task.row_id, assignee=UNASSIGNED, slot=None)
 
 
 def is_allowed(task: Task, event: Event) -> bool:

@@ -271,9 +271,7 @@ def cancel_task(
 ) -> Result[list[TaskSummary]]:
     """Cancel a task, or dismiss one that failed.
 
-    A running handoff keeps its work until you cancel it again.
-
-    Note: An agent that is running the task is terminated.
+    Note: Its agent is stopped. Its files are kept for `peer task diff`, `fetch` and `retry`.
 
     Args:
         reason: The reason for cancelling the task.

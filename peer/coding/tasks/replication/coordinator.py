@@ -268,6 +268,8 @@ def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
     peer.home[TaskStore].update(task.row_id, processed_commands=event.seq)
     if not commands.record_chat_message(peer, task, str(event.data.get("chat_message"))):
         return
+    if event.action == "stop":  # Version 0.7 cancels a handoff with this command.
+        event = replace(event, action="cancel")
     is_final = event.action == "merged" and event.data.get("final") is True
     try:
         if late_reports.reject_earlier_work(peer, task, event, sender):
@@ -300,10 +302,9 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
     worker = item.head.author
     store = peer.home[TaskStore]
     runs = [run for run in store.list_runs(task) if run.engine == worker]
-    is_current = (task.state, task.assignee) == ("running", worker) and (
-        (task.term, task.attempt) == (event.term, event.attempt)
-    )
-    is_current = is_current and task.is_coordinated_here  # A replica follows only records.
+    is_current = (task.assignee, task.term, task.attempt) == (worker, event.term, event.attempt)
+    # A replica follows only records.
+    is_current &= task.is_coordinated_here and task.state in ("running", "cancelled")
     if not is_current or event.action in _PROGRESS_ACTIONS:
         peer.home.attachments.release([item.id])
     if not runs:
@@ -311,7 +312,7 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
     receive_incidents(peer, task, worker, event.incidents)
     cost = usage.charge_worker(peer, task, worker, event)
     if event.action in _PROGRESS_ACTIONS:
-        if is_current:
+        if is_current and task.state == "running":
             _record_progress(peer, task, runs[-1], event)
         return None
     if is_current:
@@ -338,15 +339,20 @@ def _end_attempt(
     worker = item.head.author
     is_result = event.action == "result"
     is_question = event.action == "question" and bool(event.text.strip())
-    reason = "" if is_result or is_question else one_line(event.text, 300) or event.action
-    store.end_run(store.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
+    has_failed = not (is_result or is_question or task.is_saving)
+    reason = (one_line(event.text, 300) or event.action) if has_failed else ""
+    if (run := store.list_runs(task)[-1]).ended_at is None:
+        store.end_run(run.row_id, reason, peer.clock.wall_ms())
     metadata = late_reports.extract_metadata(task, item, event)
-    store.submit_result(task.id, task.attempt, None, metadata)
+    store.update(task.row_id, result=None, result_metadata=metadata)
     artifacts.record_received(peer, store.get_by_row_id(task.row_id), item, "result")
     if not is_result and not is_question and list_bundle_parts(item.head.attachments):
         note = f"{worker} started this task; continue from its work."
         store.add_note(task, "", note, peer.clock.wall_ms())
-    if is_result:
+    if task.state == "cancelled":
+        if event.action == "decline":  # Any other report has crossed the cancellation.
+            transitions.end_saving(peer, task, one_line(event.text, 300))
+    elif is_result:
         transitions.finish_attempt(peer, task, event.text, metadata)
     elif is_question:
         transitions.pause_for_answer(peer, task, event.text, metadata)

@@ -70,6 +70,13 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     if record.revision <= task.revision:
         peer.home.attachments.release([item.id])
         return None
+    return _apply_record(peer, task, item, message)
+
+
+def _apply_record(peer: LocalPeer, task: Task, item: Item, message: TaskState) -> str | None:
+    """Store a newer record, and return the reason if its assignment is refused."""
+    record = message.task
+    store = peer.home[TaskStore]
     is_assigned = message.assignment is not None
     kept_work.review_work(peer, task, record, record.attempts)
     # A coordinator with an old record may assign the very attempt that is running here.
@@ -82,9 +89,12 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     _store_queue(peer, task, record)
     records.import_history(peer, task, record)
     peer.home[TaskStore].update(task.row_id, revision=record.revision)
-    keeps_state = is_assigned and not is_new_attempt
+    is_saving = _asks_for_work(peer, record)
+    has_attempt = task.slot is not None and record.attempt == task.attempt
+    keeps_state = (is_assigned and not is_new_attempt) or (is_saving and has_attempt)
     if not keeps_state:
-        assignee.report_stopped_attempt(peer, task)
+        if not is_saving:
+            assignee.report_stopped_attempt(peer, task)
         _store_state(peer, task, record)
     elif is_carried:
         store.set_code(task, replace(task.code, queue=record.code.queue))
@@ -92,23 +102,17 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     purpose: artifacts.Purpose = "assignment" if is_assigned else "replica"
     artifacts.record_received(peer, current, item, purpose, keeps_code=keeps_state)
     credit_verified_result(peer, current)
-    return _follow_assignment(peer, task, message, is_new_attempt=is_new_attempt)
+    if is_saving:
+        assignee.save_cancelled_attempt(peer, current, record)
+    elif message.assignment is not None and is_new_attempt:
+        return assignee.start_assignment(peer, current, message.assignment)
+    return None
 
 
-def _follow_assignment(
-    peer: LocalPeer, task: Task, message: TaskState, *, is_new_attempt: bool
-) -> str | None:
-    """Start or stop the local attempt, and return any refusal. `task` predates the message."""
-    store = peer.home[TaskStore]
-    record = message.task
-    refusal = None
-    if message.assignment is not None and is_new_attempt:
-        refusal = assignee.start_assignment(
-            peer, store.get_by_row_id(task.row_id), message.assignment
-        )
-    if message.assignment is not None and record.reason_code == "taking_back":
-        assignee.stop_assignment(peer, store.get_by_row_id(task.row_id), record.reason)
-    return refusal
+def _asks_for_work(peer: LocalPeer, record: TaskRecord) -> bool:
+    """Return whether a task was cancelled, and its coordinator awaits this peer's files."""
+    is_cancelled = record.state == "cancelled" or record.reason_code == "taking_back"
+    return is_cancelled and record.assignee == peer.address
 
 
 def _keeps_local_work(peer: LocalPeer, task: Task, message: TaskState) -> bool:
@@ -134,8 +138,6 @@ def _store_beside_local_work(peer: LocalPeer, task: Task, item: Item, message: T
         peer.home.attachments.release([item.id])
     if task.carried_term and message.assignment is not None:
         records.import_history(peer, task, message.task)  # The agent gets any new notes.
-        if message.task.reason_code == "taking_back":
-            assignee.stop_assignment(peer, task, message.task.reason)
 
 
 def _add_replica(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
@@ -213,7 +215,8 @@ def _find_update_problem(
     if task.is_own:
         is_requested = peer.address in (peer.full_address(task.options.on), task.assignee)
         is_requested = is_requested or task.options.on_submitter
-        if is_newer and record.assignee == peer.address and not is_requested:
+        is_assigned = (record.state, record.assignee) == ("running", peer.address)
+        if is_newer and is_assigned and not is_requested:
             return f"it was not submitted to run on {peer.name}"
         if not records.has_plausible_counters(record, task):
             return "its counters are implausible"
@@ -253,6 +256,7 @@ def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     """Overwrite a replica's state, which ends any local attempt."""
     is_running = record.state == "running"
     worker = record.assignee if is_running and not record.awaiting_approval else None
+    worker = record.assignee if record.state == "cancelled" else worker
     changes: TaskChanges = {
         **records.get_state_columns(record),
         "assignee": worker or UNASSIGNED,

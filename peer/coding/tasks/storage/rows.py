@@ -30,7 +30,7 @@ from soma_protocol.records import NamedTuple, record
 LOCAL_PEER: Final = ""  # Stands for the local peer's address as a submitter or coordinator.
 # The values of `Task.assignee` other than an address.
 LOCAL_WORKERS: Final = None
-AWAITING_SLOT = -1  # The slot of a running task that the next free worker resumes.
+AWAITING_SLOT = -1  # The slot of a task that the next free worker resumes or saves.
 AGENT_HOLD = "it waits for its agent: "  # The start of the reason of a task that is held so.
 UNASSIGNED: Final = ""
 
@@ -219,8 +219,8 @@ class Task(NamedTuple):
 
     @property
     def is_handed_off(self) -> bool:
-        """Whether it is an open handoff that is unfinished, or has changes and has not failed."""
-        has_work = bool(self.latest_commit) and self.state != "failed"
+        """Whether it is an open handoff that is unfinished, or is done and has changes."""
+        has_work = bool(self.latest_commit) and self.state not in ("failed", "cancelled")
         return self.is_open_handoff and (has_work or not self.is_finished)
 
     @property
@@ -235,14 +235,15 @@ class Task(NamedTuple):
         return self.pending_commands[-1].action if self.pending_commands else None
 
     @property
-    def is_stopping(self) -> bool:
-        """Whether its attempt has to end and deliver its work, because the user wants that back."""
-        return (self.state, self.reason_code) == ("running", "taking_back")
+    def is_cancelled(self) -> bool:
+        """Whether the user has cancelled it, even if the coordinator does not know yet."""
+        is_retried = self.pending_action == "retry"
+        return self.pending_action == "cancel" or (self.state == "cancelled" and not is_retried)
 
     @property
-    def is_stopped_handoff(self) -> bool:
-        """Whether it was cancelled in a way that keeps its work to be taken back."""
-        return (self.state, self.reason_code) == ("cancelled", "taking_back")
+    def is_saving(self) -> bool:
+        """Whether it is cancelled, and its assignee has yet to save and deliver its files."""
+        return self.state == "cancelled" and (self.slot is not None or bool(self.assignee))
 
     @property
     def latest_commit(self) -> str:
@@ -255,11 +256,11 @@ class Task(NamedTuple):
         """Whether it is a handoff whose work the local user has neither taken nor discarded."""
         if not (self.origin.is_handoff and self.is_own) or self.is_merged:
             return False
-        is_cancelled = self.state == "cancelled" and not self.is_stopped_handoff
-        if is_cancelled or self.pending_action == "cancel":
-            return False
         taken = self.origin.taken_back
-        if taken is None or (self.state, self.pending_action) == ("done", None):
+        if self.is_cancelled:  # Only work that has arrived after its return is still offered.
+            if taken is None or taken.attempt != self.attempt:
+                return False
+        elif taken is None or (self.state, self.pending_action) == ("done", None):
             return True
         return (taken.commit, taken.attempt) != (self.latest_commit, self.attempt)
 

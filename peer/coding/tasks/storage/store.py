@@ -49,6 +49,7 @@ _SET_OPEN_DEPENDENCIES = (
 _NEEDS_BASELINE = "json_extract(code, '$.needs_baseline') IS 1"
 _UNBLOCKED = "open_dependencies + awaiting_approval = 0"  # Must match the index `task_due`.
 _OPEN_LOCALLY = "state = 'open' AND assignee IS NULL"
+_OCCUPIED = "(state = 'running' OR slot IS NOT NULL)"  # Must match the index `task_occupied`.
 _FOREIGN = "(submitter <> '' OR coordinator <> '')"  # Must match the index `task_foreign`.
 # A replica changes locally only while it is assigned to a local worker.
 _CHANGES_LOCALLY = "(coordinator = '' OR assignee IS NULL)"
@@ -380,14 +381,10 @@ class TaskStore(TaskHistory):
     def list_running(self, slot: int | None = None) -> list[Task]:
         """Return the tasks marked as running locally, optionally only by worker number `slot`.
 
-        This includes tasks whose worker has died.
+        This includes tasks whose worker has died, and cancelled ones that are still to be saved.
         """
-        return self._select(
-            "state = 'running' AND assignee IS NULL AND (? IS NULL OR slot = ?)"
-            " ORDER BY slot, row_id",
-            slot,
-            slot,
-        )
+        where = f"{_OCCUPIED} AND assignee IS NULL AND (?1 IS NULL OR slot = ?1)"
+        return self._select(f"{where} ORDER BY slot, row_id", slot)
 
     def list_awaiting_dispatch(self) -> list[Task]:
         """Return the remote tasks that are ready but have no worker, most urgent first."""
@@ -480,10 +477,7 @@ class TaskStore(TaskHistory):
     def update(self, row_id: int, **changes: Unpack[TaskChanges]) -> None:
         """Set columns of a task, bypassing the state machine."""
         assignments, values = encode_changes(changes)
-        sql = f"UPDATE task SET {assignments} WHERE row_id = ?"
-        if changes.keys() <= {"reason", "reason_code"}:  # Progress must not erase a `stop`.
-            sql += " AND (state, reason_code) <> ('running', 'taking_back')"
-        self._db.write(sql, *values, row_id)
+        self._db.write(f"UPDATE task SET {assignments} WHERE row_id = ?", *values, row_id)
 
     def set_code(self, task: Task, code: TaskCode) -> None:
         """Replace a task's merge queue and commits."""
@@ -539,11 +533,6 @@ class TaskStore(TaskHistory):
             False if the event is not allowed in that state, another process changed the task
             first, or the row is a replica.
         """
-        if task.origin.is_handoff and event != "cancelled":
-            current = self.get_by_row_id(task.row_id)
-            if current.is_stopping:  # However the attempt ends, no other may follow it.
-                event = "cancelled"
-                changes.update({"reason": current.reason, "reason_code": current.reason_code})
         state = tasks.next_state(task.state, event)
         if state is None or not self._change_state(task, event, state, now_ms, changes):
             return False

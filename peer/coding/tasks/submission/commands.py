@@ -218,8 +218,6 @@ def _check_remote_command(peer: LocalPeer, task: Task, action: str, data: dict[s
 def _check_state(task: Task, action: str) -> None:
     """Raise UsageError if a command does not apply to a task in its current state."""
     short_id = task.id[:8]
-    if action == "cancel" and task.is_stopped_handoff:
-        return
     if merge_state.is_paused_by_baseline(task) and action in ("answer", "retry"):
         if action == "answer":
             raise UsageError(
@@ -277,9 +275,7 @@ def apply_command(
     elif action == "retry":
         _retry_task(peer, task, data)
     elif action == "cancel":
-        _cancel_task(peer, task, text)
-    elif action == "stop":
-        transitions.stop_handoff(peer, task)
+        transitions.apply_cancellation(peer, task, text or "cancelled", "" if text else "stopped")
     elif action == "merged":
         is_merged = data.get("merged") is not False
         transitions.apply_merge(peer, task, is_merged=is_merged, is_final=data.get("final") is True)
@@ -304,16 +300,6 @@ def _record_command(
     machine = sender.partition("/")[0] if "@" in sender else ""
     peer.home[EventStore].append(task, kind, text, peer.clock.wall_ms(), machine)
     peer.home[TaskSyncStore].raise_revision(task.row_id)
-
-
-def _cancel_task(peer: LocalPeer, task: Task, text: str) -> None:
-    """Cancel a task. A running handoff keeps its work until it is cancelled again (HANDOFF-72)."""
-    if task.origin.is_handoff and task.state == "running" and not task.is_stopping:
-        transitions.stop_handoff(peer, task)
-    elif task.is_stopped_handoff:
-        peer.home[TaskStore].update(task.row_id, reason=text or "cancelled", reason_code="stopped")
-    else:
-        transitions.apply_cancellation(peer, task, text or "cancelled", "" if text else "stopped")
 
 
 def _only_changes_budget(task: Task, action: str, data: dict[str, Any]) -> bool:

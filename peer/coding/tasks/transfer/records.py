@@ -86,7 +86,9 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
         ),
         origin=project(SharedOrigin, task.origin),
         state=task.state,
-        assignee=(task.assignee or peer.address) if task.state == "running" else None,
+        assignee=(task.assignee or peer.address)
+        if task.state == "running" or task.is_saving
+        else None,
         awaiting_approval=bool(task.awaiting_approval) or store.is_held_by_assignee(task),
         result_metadata=metadata,
         attempts=tuple(

@@ -1,19 +1,26 @@
-"""Copy the files that an agent submits with its result out of its working directory."""
+"""Copy the files of a result, or of a cancelled task, out of its working directory."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
 
 from peer.bus.mail.attachments import MAX_FILE_BYTES, screen_agent_file
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.task_paths import RESULT_DIR, WORKSPACE, get_task_dir
+from peer.home.caller import Caller
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder, open_atomic_private
 from peer.platform.untrusted_files import copy_untrusted_file
+from soma_protocol import limits
 from soma_protocol.errors import SecretError, UsageError
+from soma_protocol.records import replace
 
 _PLAIN_WORKSPACE = "work"
+_MAX_COLLECTED_FILES = limits.attachments_max - 1  # One attachment is the transcript.
+_MAX_EXAMINED_FILES = 1_000
 _MAX_LOCAL_FILE_BYTES = 1 << 30
 
 
@@ -57,3 +64,28 @@ def collect_result_files(peer: LocalPeer, task: Task, paths: Sequence[str]) -> l
             os.unlink(os.path.join(destination, name))
             raise
     return names
+
+
+def collect_working_directory(peer: LocalPeer, task: Task) -> tuple[tuple[str, ...], list[str]]:
+    """Copy a plain working directory as if an agent had submitted each file that is not hidden.
+
+    Returns:
+        The names of the copies, and the paths of the files that were refused or did not fit.
+    """
+    agent = replace(peer, caller=Caller(program="task"))  # An agent's files are screened.
+    names: list[str] = []
+    omitted = []
+    for path in islice(_walk_files(locate_working_directory(peer, task)), _MAX_EXAMINED_FILES):
+        if len(names) < _MAX_COLLECTED_FILES and os.path.basename(path) not in names:
+            with suppress(SecretError, UsageError):
+                names += collect_result_files(agent, task, [path])
+                continue
+        omitted.append(path)
+    return tuple(names), omitted
+
+
+def _walk_files(root: str) -> Iterator[str]:
+    for folder, folders, files in os.walk(root):
+        folders[:] = sorted(name for name in folders if not name.startswith("."))
+        for name in sorted(name for name in files if not name.startswith(".")):
+            yield os.path.relpath(os.path.join(folder, name), root)

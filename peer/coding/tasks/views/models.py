@@ -88,6 +88,7 @@ class TaskSummary(JsonModel):
         handoff: For a handoff of the user, whether its work is still to be taken back.
         pull_request: Its pull request, or None if the user has not asked for one.
         pending_action: The user's latest command, until the coordinator has confirmed it.
+        is_saving: Whether it is cancelled, and its worker has yet to deliver its files.
         pending_answer: The user's answer to `question`, likewise.
         agent: The engine and model that last ran the task, or the address of a peer that has not
             reported them.
@@ -153,6 +154,7 @@ class TaskSummary(JsonModel):
     needs_acceptance: bool = False
     held_by: tuple[str, ...] = ()
     pending_answer: str | None = None
+    is_saving: bool = False
     handoff: Literal["open", "taken_back"] | None = None
     pull_request: PullRequestSummary | None = None
     progress: Progress = _UNASSESSED

@@ -98,6 +98,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         handoff=get_handoff_state(task),
         pull_request=find_pull_request(peer, task),
         pending_action=task.pending_action,
+        is_saving=task.is_saving,
         pending_answer=next(answers, None),
         agent=str(ran or runs[-1].engine) if runs else None,
         engine=ran.engine if ran else None,
@@ -217,7 +218,7 @@ def _get_agent_lifecycle(peer: LocalPeer, task: Task, runs: list[AgentRun]) -> L
     # Only the run of another peer has this state.
     assert run.state != "held"
     if run.ended_at or run.reason:
-        return "idle" if task.is_stopping else run.state  # A requested stop is no crash.
+        return run.state
     is_current = task.slot is not None and run.attempt == task.attempt
     return (
         run.state if is_current and is_held(peer.folder, slot_lock_name(task.slot or 0)) else "dead"

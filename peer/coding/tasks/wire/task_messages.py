@@ -410,7 +410,7 @@ class TaskRecord(TaskProgress):
         name: Its name in its plan.
         plan: The id of the batch in which it was submitted.
         after: The tasks that must be done first.
-        assignee: The peer that has the current attempt, while the task is running.
+        assignee: The peer that has the current attempt, while it runs or has files to deliver.
         awaiting_approval: Whether the coordinator or the worker is waiting for a steward's
             approval.
         result_metadata: The facts about the latest result.

@@ -78,7 +78,7 @@ ReasonCode = Literal[
     "daily_budget",  # A daily budget is spent or reserved.
     "start_unconfirmed",  # The worker has yet to report whether it needs an approval.
     "result_sent",  # The local attempt's result or question was sent to the coordinator.
-    "taking_back",  # The attempt must stop and deliver its work, or was cancelled after that.
+    "taking_back",  # Up to 0.7, a running handoff that was cancelled. It is no longer sent.
     "stopped",  # The user cancelled it without giving a reason.
 ]
 # A reviewer's decision. `failed` means that the review did not finish.

@@ -13,9 +13,10 @@ from peer.bus.delivery.between_ticks import fetch_orders
 from peer.coding.tasks.dispatch.launcher import start_requested_worker
 from peer.coding.tasks.equipment.loader import Equipment
 from peer.coding.tasks.equipment.selection import load_task_equipment
+from peer.coding.tasks.git.path_text import format_paths
 from peer.coding.tasks.lifecycle.context_files import collect_context_files
 from peer.coding.tasks.lifecycle.leases import HEARTBEATS_PER_LEASE
-from peer.coding.tasks.lifecycle.methods import Skill, UnusableSkillError, find_skill
+from peer.coding.tasks.lifecycle.methods import Skill, UnusableSkillError, find_skill, uses_agent
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.policy import confinement, permissions
 from peer.coding.tasks.policy.blockers import find_work_blocker
@@ -25,10 +26,14 @@ from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.coding.tasks.task_paths import FILES, INPUTS, LOG, get_task_dir
 from peer.coding.tasks.task_secrets import select_mask
-from peer.coding.tasks.transfer.result_files import locate_working_directory
+from peer.coding.tasks.transfer.result_files import (
+    collect_working_directory,
+    locate_working_directory,
+)
 from peer.coding.tasks.turns.supervision import stop_with_agent
 from peer.coding.tasks.turns.task_records import list_hidden_directories, select_registries
 from peer.coding.tasks.wire.task_messages import Lack
+from peer.coding.tasks.wire.tasks import SHELL
 from peer.coding.tasks.worker.open_attempts import record_attempt, record_directory
 from peer.coding.tasks.workspace.resources import ResourceMonitor
 from peer.engines.interface.engine import Engine
@@ -68,7 +73,7 @@ MAX_LOG_BYTES = 256 * 1024 * 1024  # Per task. Further output is discarded.
 class Attempt:
     """The resources for running one attempt of a task on the local machine.
 
-    Its workspace is a plain directory, which needs no preparation and is not saved. A task with a
+    Its workspace is a plain directory, which is saved only after a cancellation. A task with a
     repository gets the subclass `RepositoryAttempt`.
 
     Attributes:
@@ -209,9 +214,14 @@ class Attempt:
         """Run any setup, after `prepare_inputs`. Return an outcome if the agent must not start."""
         return None
 
-    def has_workspace(self) -> bool:
-        """Return whether an earlier run has left files that `save_workspace` would save."""
-        return False
+    def save_after_cancellation(self, metadata: ResultMetadata) -> AttemptOutcome:
+        """Save the files that the last attempt has left. The outcome's error names any others."""
+        # The directory of one of the owner's own programs is not the submitter's to read.
+        if self.task.method != SHELL and not uses_agent(self.peer, self.task.method):
+            return AttemptOutcome(metadata=metadata)
+        names, omitted = collect_working_directory(self.peer, self.task)
+        error = f"{format_paths(omitted)} stayed in the workspace" if omitted else ""
+        return AttemptOutcome(error=error, metadata=replace(metadata, files=names))
 
     def save_workspace(self, outcome: AttemptOutcome, *, was_refused: bool) -> AttemptOutcome:
         """Save the files and describe them in the metadata, or raise ChangeRefusedError."""
@@ -252,8 +262,6 @@ class Attempt:
         current = self.peer.home[TaskStore].get_by_row_id(self.task.row_id)
         if current.state != "running" or not current.continues(self.task) or not current.runs_here:
             return AttemptOutcome(error="stopped", is_permanent=True)
-        if current.is_stopping:
-            return AttemptOutcome(error=current.reason, is_permanent=True)
         if self.peer.folder and (limit := self.monitor.poll(is_timed=True)):
             return AttemptOutcome(error=limit.message, is_permanent=True)
         elapsed_ms = self.peer.clock.monotonic_ms() - self._last_check_ms

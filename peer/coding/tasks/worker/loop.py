@@ -176,16 +176,9 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
         task = _claim_task(peer, slot)
         if task is None:
             return count
-        if not permissions.authorize_start(peer, task):
-            assign.sync_tasks(peer, [task], in_background=True)
-            continue
-        if stopped := stop_with_agent(peer, task):
-            commit_outcome(peer, task, stopped)
-            continue
-        if task.uses_daily_budget and not _reserve_daily_portion(peer, task):
+        if task.state != "cancelled" and not _start_attempt(peer, task):
             continue
         task = task._replace(cost_limit=peer.home[TaskStore].get_by_row_id(task.row_id).cost_limit)
-        assignee.report_start(peer, task)
         outcome = runner(peer, task)
         repeat_after_faults(peer, task, partial(commit_outcome, peer, task, outcome))
         assign.sync_tasks(peer, [task], in_background=True)
@@ -193,6 +186,20 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
             lessons.publish_lessons_now(peer)
         _notify_user(peer)
         count += 1
+
+
+def _start_attempt(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a claimed task may run. Otherwise it has been held, failed or cancelled."""
+    if not permissions.authorize_start(peer, task):
+        assign.sync_tasks(peer, [task], in_background=True)
+        return False
+    if stopped := stop_with_agent(peer, task):
+        commit_outcome(peer, task, stopped)
+        return False
+    if task.uses_daily_budget and not _reserve_daily_portion(peer, task):
+        return False
+    assignee.report_start(peer, task)
+    return True
 
 
 def _claim_task(peer: LocalPeer, slot: int) -> Task | None:
@@ -261,7 +268,10 @@ def recover_orphaned_tasks(peer: LocalPeer) -> None:
 def recover_task(peer: LocalPeer, task: Task) -> None:
     """Apply a dead worker's question, or a finished result; else resume or requeue its task."""
     feedback.publish_verdicts(peer, task)
-    if task.result is not None and not task.options.needs_postprocessing:
+    if task.state == "cancelled":
+        if not resume_attempt(peer, task):
+            commit_outcome(peer, task, AttemptOutcome(error="its work was not saved"))
+    elif task.result is not None and not task.options.needs_postprocessing:
         transitions.finish_attempt(peer, task, task.result, task.result_metadata)
     elif task.question is not None and not (task.is_replica or task.options.is_remote):
         # The agent must not continue without the answer. Its files stay in its directory.
@@ -284,13 +294,22 @@ def commit_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None
         outcome = AttemptOutcome(error=f"{peer.name} {DEPARTURE_REASON}", retry_at_ms=0)
         with peer.home.transaction():
             record_incident(peer, task, "departure", f"{DEPARTURE_REASON} during its work")
-    if not task.options.is_remote:
-        _apply_outcome(peer, task, outcome)
-        return
     with peer.home.transaction():
         current = peer.home[TaskStore].get_by_row_id(task.row_id)
-        is_carried = current.carried_term and current.continues(task)
-        _apply_outcome(peer, current if is_carried else task, outcome)
+        if current.is_saving and current.slot == task.slot:
+            _end_cancelled_attempt(peer, task, outcome)
+        elif task.state != "cancelled":
+            is_carried = current.carried_term and current.continues(task)
+            _apply_outcome(peer, current if is_carried else task, outcome)
+
+
+def _end_cancelled_attempt(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None:
+    """Have a worker save an attempt that has just stopped, or record that it has done so."""
+    if task.state != "cancelled" or outcome.retry_at_ms is not None:
+        peer.home[TaskStore].update(task.row_id, slot=AWAITING_SLOT)
+    else:
+        peer.home[TaskStore].update(task.row_id, result_metadata=outcome.metadata)
+        transitions.end_saving(peer, task, outcome.error)
 
 
 def _apply_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None:
@@ -346,14 +365,14 @@ def _wait_for_due_task(peer: LocalPeer, inhibitor: SleepInhibitor) -> bool:
 def resume_attempt(peer: LocalPeer, task: Task) -> bool:
     """Offer an orphaned attempt to the local workers, or return False if it must be requeued."""
     is_shared = task.is_replica or task.is_foreign or task.options.is_remote
-    if not (is_shared or task.origin.is_handoff) or find_work_blocker(peer):
+    if not task.is_saving and (not is_shared or find_work_blocker(peer)):
         return False
     if task.slot == AWAITING_SLOT:
         return True
     home = peer.home
     with home.transaction():
         current = home[TaskStore].get_by_row_id(task.row_id)
-        is_current = current.state == "running" and current.continues(task)
+        is_current = (current.state == "running" or current.is_saving) and current.continues(task)
         resumed = (home.state.get(RESUMED_LEASES) or "").split()[-_MAX_REMEMBERED:]
         if not is_current or resumed.count(task.lease_id) >= MAX_RESUMPTIONS:
             return False

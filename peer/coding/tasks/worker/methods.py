@@ -23,7 +23,7 @@ from peer.coding.tasks.wire.tasks import AGENT, SHELL, parse_sleep_seconds
 from peer.coding.tasks.worker.agent_run import run_agent
 from peer.coding.tasks.worker.attempt import Attempt, follow_output, open_attempt
 from peer.coding.tasks.worker.fault_handling import pausing_on_full_disk, release_if_faulty
-from peer.coding.tasks.worker.work import run_and_save
+from peer.coding.tasks.worker.work import run_and_save, save_cancelled_work
 from peer.engines.json_fields import clean_text
 from peer.engines.sandbox.policy import Sandbox
 from peer.engines.sandbox.probe import update_sandbox_problem
@@ -64,6 +64,8 @@ def make_task_runner(slot: int) -> Callable[[LocalPeer, Task], AttemptOutcome]:
             open_attempt(peer, slot, task, _select_attempt_class(task)) as attempt,
             pausing_on_full_disk(attempt),
         ):
+            if task.state == "cancelled":
+                return save_cancelled_work(attempt)
             if attempt.lock_fd is None:
                 return AttemptOutcome(
                     error=_SLOT_BUSY, retry_at_ms=peer.clock.wall_ms() + _SLOT_BUSY_RETRY_MS

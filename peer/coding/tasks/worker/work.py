@@ -4,6 +4,8 @@ In a repository, the work of every attempt is saved, even after a question or an
 that cannot be saved, or an invalid plan, goes back to the agent within the same attempt, so it
 never leaves this machine. So does a turn that ends short of a result. Checks are left to the merge
 queue of the task's coordinator.
+
+A cancellation ends the attempt at once. A worker then claims the task again, only to save it.
 """
 
 from __future__ import annotations
@@ -61,19 +63,13 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
         if lacks_merge_queue(task):
             task = join_merge_queue(peer, task)
         attempt.task = attempt.task._replace(code=get_attempt_code(peer, task))
-        if (interruption := attempt.check_interrupt()) is None:
-            stopped = None
-        elif peer.home[TaskStore].get(task.id).is_stopping and attempt.has_workspace():
-            # A worker that died may have left the files for which the user is waiting.
-            _prepare_directory(attempt, "")
-            stopped = _save_work(attempt, interruption, was_refused=False)
-        else:
+        if interruption := attempt.check_interrupt():
             return interruption
     except CommitsMissingError as error:
         return AttemptOutcome(error=str(error), retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
     except (OSError, SomaError) as error:
         return attribute_outcome(attempt, _describe_error(attempt, error))
-    outcome = stopped or _run_until_finished(attempt, work)
+    outcome = _run_until_finished(attempt, work)
     if attempt.task.is_coordinated_here and attempt.task.is_own:
         return outcome
     try:
@@ -81,6 +77,27 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
         return _preserve(attempt, outcome, _pack_result) if attempt.task.is_replica else outcome
     except (OSError, SomaError) as error:
         return outcome if outcome.error else _describe_error(attempt, error)
+
+
+def save_cancelled_work(attempt: Attempt) -> AttemptOutcome:
+    """Save and pack the files of a cancelled task without running it. An error names the rest."""
+    peer = attempt.peer
+    store = peer.home[TaskStore]
+    try:
+        outcome = attempt.save_after_cancellation(attempt.task.result_metadata)
+        if outcome.metadata.changed or outcome.metadata.files:
+            sandbox = attempt.weakest_sandbox_mode()
+            outcome = replace(outcome, metadata=replace(outcome.metadata, sandbox=sandbox))
+        task = store.get_by_row_id(attempt.task.row_id)._replace(result_metadata=outcome.metadata)
+        if task.is_replica and task.is_saving:
+            with peer.home.transaction():
+                store.update(task.row_id, result_metadata=outcome.metadata)
+            packed = artifacts.pack_artifacts(peer, task, task.coordinator, "result")
+            outcome = replace(outcome, metadata=replace(outcome.metadata, packed=packed))
+    except (OSError, SomaError) as error:
+        problem = f"its work was not saved: {error}"
+        outcome = AttemptOutcome(error=problem, metadata=attempt.task.result_metadata)
+    return attempt.mask_secrets(replace(outcome, error=one_line(outcome.error, 300)))
 
 
 def _run_until_finished(attempt: Attempt, work: Work) -> AttemptOutcome:

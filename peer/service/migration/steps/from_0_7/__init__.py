@@ -10,6 +10,7 @@ from peer.service.migration.steps.from_0_7.origins import add_origins
 from peer.service.migration.steps.from_0_7.private_insights import mark_private_input
 from peer.service.migration.steps.from_0_7.runs import merge_runs
 from peer.service.migration.steps.from_0_7.searches import note_lost_searches
+from peer.service.migration.steps.from_0_7.stopped_handoffs import cancel_stopped_handoffs
 
 PHASES = (
     add_origins,
@@ -20,5 +21,6 @@ PHASES = (
     report_mail_rules,
     bind_names,
     list_dependencies,
+    cancel_stopped_handoffs,
     merge_runs,
 )
