@@ -67,8 +67,7 @@ def run_ready_tasks(peer: LocalPeer) -> list[str]:
     texts: list[str] = []
 
     def run_stub(peer: LocalPeer, task: Task) -> AttemptOutcome:
-        if task.state != "cancelled":  # Such a task is claimed only to save its files.
-            texts.append(task.text)
+        texts.append(task.text)
         return AttemptOutcome(result="done")
 
     run_slot(peer, 0, run_stub)

@@ -230,6 +230,8 @@ class TaskSummary(JsonModel):
             return ["answer", "accept", "cancel"]
         if self.phase == "unaccepted" and self.is_unmerged and not self.pull_request:
             return ["accept", "merge", "reject", "cancel"]
+        if (self.phase, self.state) == ("handoff", "cancelled"):
+            return ["merge"]
         # A task that has failed with its dependency can be retried only together with that.
         return ["cancel"] if self.state == "failed" and self.waits_for else actions
 

@@ -51,6 +51,7 @@ from peer.coding.tasks.turns.supervision import stop_with_agent
 from peer.coding.tasks.worker.attempt import format_attempt_id
 from peer.coding.tasks.worker.fault_handling import repeat_after_faults
 from peer.coding.tasks.worker.merge_thread import MergeQueueThread
+from peer.coding.tasks.worker.methods import make_task_runner
 from peer.coding.tasks.worker.orphans import clean_up_attempts
 from peer.home import lock
 from peer.home.clock import sleep_ms
@@ -176,16 +177,22 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
         task = _claim_task(peer, slot)
         if task is None:
             return count
-        if task.state != "cancelled" and not _start_attempt(peer, task):
+        if task.state == "cancelled":  # The runner then only saves its files.
+            _run_and_commit(peer, task, make_task_runner(slot))
+            continue
+        if not _start_attempt(peer, task):
             continue
         task = task._replace(cost_limit=peer.home[TaskStore].get_by_row_id(task.row_id).cost_limit)
-        outcome = runner(peer, task)
-        repeat_after_faults(peer, task, partial(commit_outcome, peer, task, outcome))
-        assign.sync_tasks(peer, [task], in_background=True)
+        _run_and_commit(peer, task, runner)
         if task.leaves_lesson:
             lessons.publish_lessons_now(peer)
         _notify_user(peer)
         count += 1
+
+
+def _run_and_commit(peer: LocalPeer, task: Task, runner: TaskRunner) -> None:
+    repeat_after_faults(peer, task, partial(commit_outcome, peer, task, runner(peer, task)))
+    assign.sync_tasks(peer, [task], in_background=True)
 
 
 def _start_attempt(peer: LocalPeer, task: Task) -> bool:

@@ -35,12 +35,7 @@ BUGS = (
         (
             Edit(
                 "peer.coding.tasks.replication.coordinator:apply_worker_event",
-                '(task.state, task.assignee) == ("running", worker)',
-                'task.state == "running"',
-            ),
-            Edit(
-                "peer.coding.tasks.replication.coordinator:apply_worker_event",
-                "(task.term, task.attempt) == (event.term, event.attempt)",
+                "(task.assignee, task.term, task.attempt) == (worker, event.term, event.attempt)",
                 "task.term == event.term",
             ),
         ),
@@ -75,7 +70,7 @@ BUGS = (
         "Continues a task that its coordinator has cancelled.",
         (
             Edit(
-                "peer.coding.tasks.replication.replica:store_record",
+                "peer.coding.tasks.replication.replica:_apply_record",
                 "if not keeps_state:",
                 "if is_new_attempt or not (keeps_state or assignee.holds_attempt(peer, task)):",
             ),
