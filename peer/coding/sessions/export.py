@@ -34,11 +34,11 @@ from peer.engines.interface.transcript import shorten_text
 from peer.engines.omissions import Omission
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import MASK
-from peer.home.text import format_count
+from peer.home.text import format_count, one_line
 from soma_protocol.errors import SomaError
 
 # By kind of entry. The newest entry of a kind is kept even if it exceeds the total.
-MAX_TOTAL_CHARS = {"user": 1_000_000, "agent": 600_000, "call": 200_000, "notice": 20_000}
+MAX_TOTAL_CHARS = {"user": 1_000_000, "agent": 600_000, "call": 200_000, "notice": 200_000}
 MAX_ENTRY_CHARS = {"user": 50_000, "agent": 20_000, "call": 800, "notice": 2_000, "summary": 60_000}
 _HEADING_CHARS = 20  # Counted for each entry, which limits their number too.
 _MAX_WAKE_NOTICE_CHARS = 120
@@ -98,7 +98,8 @@ def export_conversation(peer: LocalPeer, program: str, session_id: str, top: str
         parts, is_complete = _list_parts(reader, path)
         mask = create_mask(peer, top, parts)
         entries = chain([] if is_complete else [GAP], reader.read_entries(parts))
-        conversation = _select_entries(_prepare_entries(entries, mask))
+        unknown = _report_versions(program, reader, parts)
+        conversation = _select_entries(chain(unknown, _prepare_entries(entries, mask)))
     except (OSError, SomaError) as error:
         return _report_failure(str(error))
     if not any(entry.kind in ("user", "summary") for entry in conversation.entries):
@@ -122,6 +123,21 @@ def _list_homes(peer: LocalPeer, program: AgentProgram) -> Iterator[Path]:
 
 def _report_failure(reason: str) -> Conversation:
     return Conversation(omissions=[Omission("conversation", "the conversation", reason)])
+
+
+def _report_versions(
+    program: str, reader: SessionReader, parts: list[FilePart]
+) -> Iterator[Omission]:
+    """Yield an omission if any part of a session has a format that the reader does not know."""
+    if versions := sorted(set(reader.list_unknown_versions(parts))):
+        names = ", ".join(one_line(version, 20) or "unmarked" for version in versions[:3])
+        yield Omission(
+            "version",
+            f"possibly some messages of this session of {program} (version: {names})",
+            "the conversation may be incomplete, because only the format of"
+            f" {reader.versions.first} to {reader.versions.last} is known;"
+            " repeat any important decision in a note",
+        )
 
 
 def _list_parts(reader: SessionReader, path: Path) -> tuple[list[FilePart], bool]:

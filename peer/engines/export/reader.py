@@ -1,7 +1,8 @@
 """The interface through which a program's session files are read, and its shared helpers.
 
 The formats are undocumented. A reader therefore yields only the records that it recognises as part
-of the conversation, so that a new kind of record cannot leak.
+of the conversation, so that a new kind of record cannot leak. It also states the versions whose
+format it knows, and the export reports a file from any other.
 """
 
 from __future__ import annotations
@@ -42,8 +43,28 @@ class FilePart(NamedTuple):
     end: int = sys.maxsize
 
 
+class KnownVersions(NamedTuple):
+    """The first and the last version of a program whose session files have been tested."""
+
+    first: str
+    last: str
+
+    def include(self, version: str, *, is_familiar: bool) -> bool:
+        """Return whether a record can be read in full, given the version that wrote it.
+
+        That holds for a later patch release too, if the record has only familiar parts.
+        """
+        first, last, actual = (
+            [int(number) for number in re.findall(r"\d{1,9}", text)[:3]]
+            for text in (*self, version)
+        )
+        return first <= actual and (actual <= last or (is_familiar and actual[:2] == last[:2]))
+
+
 class SessionReader(Protocol):
     """Finds and reads the session files of one agent program."""
+
+    versions: KnownVersions
 
     def list_files(self, home: Path) -> dict[str, Path]:
         """Return the current file of each session in the program's directory, by session id."""
@@ -53,6 +74,9 @@ class SessionReader(Protocol):
 
     def find_base(self, path: Path) -> FilePart | None:
         """Return the history that a file continues, which may have been deleted."""
+
+    def list_unknown_versions(self, parts: Sequence[FilePart]) -> Iterator[str]:
+        """Yield the version, or empty text, of each record that may not be read in full."""
 
     def read_entries(self, parts: Sequence[FilePart]) -> Iterator[ConversationEntry]:
         """Yield a session's entries, oldest first, neither masked nor shortened."""
@@ -88,6 +112,12 @@ def describe_call(tool: str, arguments: Json | str) -> ConversationEntry:
         )
     command, _, patch = arguments.partition("*** Begin Patch")
     return ConversationEntry("call", " ".join([tool, command, *_PATCH_HEADER.findall(patch)]))
+
+
+def describe_failure(tool: str, output: str = "") -> ConversationEntry:
+    """Return the entry for a call with an error as its result, which may hold the user's words."""
+    text = f"The call of {tool or 'a tool'} failed or was refused."
+    return ConversationEntry("notice", f"{text} Its result:\n{output}" if output else text)
 
 
 def describe_answer(question: object, answer: object) -> ConversationEntry:

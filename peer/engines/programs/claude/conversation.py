@@ -1,4 +1,4 @@
-"""Read the conversation in a session file of Claude Code (tested with 2.1.358).
+"""Read the conversation in a session file of Claude Code.
 
 The records form a tree, because turns that the user has rewound stay in the file. A first pass
 finds the turns that lead to the latest one. It compares whole turns, since parallel tool calls also
@@ -17,15 +17,21 @@ from peer.engines.export.reader import (
     GAP,
     INTERRUPTION,
     FilePart,
+    KnownVersions,
     SessionReader,
     describe_answer,
     describe_call,
     describe_error,
+    describe_failure,
     read_records,
 )
 from peer.engines.interface.conversation import ConversationEntry
 from peer.engines.json_fields import Json, get_text, list_objects, read_object
 
+_VERSIONS = KnownVersions("2.1.358", "2.1.361")
+_RECORD_TYPES = ("user", "assistant", "attachment", "system", "progress", "api-request-blob")
+_BLOCK_TYPES = ("text", "tool_use", "tool_result", "thinking", "redacted_thinking", *FILE_MARKERS)
+_USER_FIELDS = ("cwd", "gitBranch", "toolUseResult", "userFeedback")
 _MAX_HEADER_RECORDS = 100
 _MAX_QUEUED_PROMPTS = 20
 _ADDED_CONTEXT = re.compile(r"(?ms)^<(system-reminder|ide_\w+)>.*?(</\1>|\Z)")
@@ -36,6 +42,8 @@ _FILE_REFERENCE = re.compile(r"(?m)^.* full transcript at: .*\n*")
 
 class ClaudeReader(SessionReader):
     """The `SessionReader` of Claude Code."""
+
+    versions = _VERSIONS
 
     def list_files(self, home: Path) -> dict[str, Path]:
         """Return each session's newest file. Those of subagents are in subdirectories."""
@@ -56,6 +64,12 @@ class ClaudeReader(SessionReader):
         if record.get("subtype") == "compact_boundary" and re.fullmatch(r"[\w-]+", original):
             return FilePart(path.with_stem(original))
         return None
+
+    def list_unknown_versions(self, parts: Sequence[FilePart]) -> Iterator[str]:
+        """Yield those of the records in the tree, which each have their own after an upgrade."""
+        for record in read_records(parts):
+            if record.keys() & {"uuid", "message"} and not _is_known(record):
+                yield get_text(record, "version")
 
     def read_entries(self, parts: Sequence[FilePart]) -> Iterator[ConversationEntry]:
         """Yield the current turns, and then the prompts that the agent has not read yet."""
@@ -78,6 +92,23 @@ class ClaudeReader(SessionReader):
 def _read_first_record(path: Path) -> Json:
     records = islice(read_records([FilePart(path)]), _MAX_HEADER_RECORDS)
     return next((record for record in records if "uuid" in record), {})
+
+
+def _is_known(record: Json) -> bool:
+    """Return whether a record's format is known, so that no words of the user are elsewhere."""
+    blocks = _list_blocks(read_object(record, "message").get("content"))
+    # Unlike an id or a state, a value with a space may be a message.
+    has_prose = record.get("type") == "user" and any(
+        " " in value
+        for name, value in record.items()
+        if isinstance(value, str) and name not in _USER_FIELDS
+    )
+    is_familiar = (
+        record.get("type") in _RECORD_TYPES
+        and all(block.get("type") in _BLOCK_TYPES for block in blocks)
+        and not has_prose
+    )
+    return _VERSIONS.include(get_text(record, "version"), is_familiar=is_familiar)
 
 
 def _select_current_ids(records: Iterable[Json]) -> set[str]:
@@ -148,7 +179,7 @@ def _parse_record(record: Json, tools: dict[str, str]) -> Iterator[ConversationE
                 else:
                     yield describe_call(tool, arguments)
     elif record.get("type") == "user" and blocks:
-        yield from _parse_dialog(record, tools.pop(get_text(blocks[0].get("tool_use_id")), ""))
+        yield from _parse_results(record, blocks, tools)
 
 
 def _parse_prompt(record: Json, text: str) -> Iterator[ConversationEntry]:
@@ -165,6 +196,22 @@ def _parse_prompt(record: Json, text: str) -> Iterator[ConversationEntry]:
         yield ConversationEntry("notice", f"The user ran: {match[1]}")
     elif record.get("promptSource") == "typed" or not _GENERATED_TEXT.match(text):
         yield ConversationEntry("user", _FILE_REFERENCE.sub("", text))
+
+
+def _parse_results(
+    record: Json, blocks: Sequence[Json], tools: dict[str, str]
+) -> Iterator[ConversationEntry]:
+    """Yield the failures of calls. In an unknown format, a correction may be in their text."""
+    keeps_text = not (_is_known(record) or record.get("userFeedback"))
+    is_refused = record.get("toolDenialKind") == "user-rejected"
+    names = [tools.pop(get_text(block, "tool_use_id"), "") for block in blocks]
+    for tool, block in zip(names, blocks, strict=True):
+        if block.get("is_error") and (keeps_text or not is_refused):
+            output = _join_text(_list_blocks(block.get("content")))
+            yield describe_failure(tool, output if keeps_text else "")
+    yield from _parse_dialog(record, names[0])
+    if keeps_text and not record.get("isMeta") and (text := _join_text(blocks)):
+        yield ConversationEntry("notice", f"This input came with a tool's result: {text}")
 
 
 def _parse_dialog(record: Json, tool: str) -> Iterator[ConversationEntry]:

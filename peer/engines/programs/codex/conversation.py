@@ -1,4 +1,4 @@
-"""Read the conversation in the rollout files of Codex (tested with 0.177.3).
+"""Read the conversation in the rollout files of Codex.
 
 Messages come from the events that Codex displays, because the model's input also has instructions
 and command output in the user's role. A rewind or a fork starts a new file, whose header names the
@@ -16,10 +16,12 @@ from peer.engines.export.reader import (
     GAP,
     INTERRUPTION,
     FilePart,
+    KnownVersions,
     SessionReader,
     describe_answer,
     describe_call,
     describe_error,
+    describe_failure,
     read_records,
 )
 from peer.engines.interface.conversation import ConversationEntry
@@ -36,10 +38,16 @@ from peer.engines.programs.codex.transcript import is_interactive
 # After a rewind, the file's own id follows that of its thread.
 _FILE_NAME = re.compile(r"rollout-[\d-]{10}T[\d-]{8}-([^_]+)(?:_.+)?")
 _ARCHIVE = "archived_sessions"
+_ITEM_TYPES = (
+    *("UserMessage", "AgentMessage", "Plan", "Reasoning", "ContextCompaction", "HookPrompt"),
+    *("CommandExecution", "FileChange", "McpToolCall", "WebSearch", "ImageView"),
+)
 
 
 class CodexReader(SessionReader):
     """The `SessionReader` of Codex."""
+
+    versions = KnownVersions("0.177.0", "0.183.0")
 
     def list_files(self, home: Path) -> dict[str, Path]:
         """Return each thread's latest file. Ids sort by time, unlike the local time in a name."""
@@ -59,6 +67,15 @@ class CodexReader(SessionReader):
         paths = (other for other in _list_rollouts(home) if other.stem.endswith(file_id))
         end = int(read_number(base.get("end_byte_offset")))
         return FilePart(next(paths, path.with_name("deleted")), end)
+
+    def list_unknown_versions(self, parts: Sequence[FilePart]) -> Iterator[str]:
+        """Yield the version in the header of each file that has such a record."""
+        for part in parts:
+            version = get_text(_read_header(part.path), "cli_version")
+            items = (read_object(record, "payload", "item") for record in read_records([part]))
+            is_familiar = all(item.get("type") in _ITEM_TYPES for item in items if item)
+            if not self.versions.include(version, is_familiar=is_familiar):
+                yield version
 
     def read_entries(self, parts: Sequence[FilePart]) -> Iterator[ConversationEntry]:
         """Yield the entries of all records."""
@@ -81,6 +98,8 @@ def _parse_record(record: Json) -> Iterator[ConversationEntry]:
             yield ConversationEntry("summary", get_text(payload, "message"))
         case "event_msg", "item_completed":
             yield from _parse_item(read_object(payload, "item"))
+        case "event_msg", "user_message":  # Sessions that began in an older format have these.
+            yield GAP
         case "event_msg", "turn_aborted":
             yield INTERRUPTION
         case "event_msg", "task_complete" if payload.get("error"):
@@ -109,3 +128,5 @@ def _parse_item(item: Json) -> Iterator[ConversationEntry]:
             yield ConversationEntry("agent", f"Proposed plan:\n{plan}")
         case {"type": "CommandExecution", "source": "user_shell", "command": [*_, str(command)]}:
             yield ConversationEntry("notice", f"The user ran: {command}")
+        case {"status": "failed" | "declined"}:
+            yield describe_failure("")

@@ -71,7 +71,7 @@ class Session:
         peer = make_network().peers["core"]
         conversation = export_conversation(peer, self.program, recorded.session_id, top)
         kinds = {omission.kind for omission in conversation.omissions}
-        assert not kinds & {"conversation", "unreadable"}
+        assert not kinds & {"conversation", "unreadable", "version"}
         return list(conversation.entries)
 
 
