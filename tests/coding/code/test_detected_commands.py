@@ -110,3 +110,23 @@ def test_init_refuses_an_agent_and_a_link(shop: RepositoryPeer) -> None:
     (shop.repo / ".peer.toml").symlink_to("elsewhere")
     initialize(shop, 2)
     assert not (shop.repo / "elsewhere").exists()
+
+
+def test_result_is_checked_as_the_workflow_of_the_users_commit_says(shop: RepositoryPeer) -> None:
+    """DETECT-1."""
+    path = ".github/workflows/ci.yml"
+    steps = "[{run: 'sh gen.sh'}, {run: sh test.sh, working-directory: api, env: {LOW: 0}}]"
+    shop.commit_files(
+        {
+            path: f"{{on: push, jobs: {{test: {{steps: {steps}}}}}}}",
+            ".gitignore": "built\n",
+            "gen.sh": "cp api/price api/built\n",
+            "api/price": "1\n",
+            "api/test.sh": '[ "$(cat built)" -gt "$LOW" ]\n',
+        }
+    )
+    task = shop.add_task()
+    shop.run_until_idle(f"echo 2 >api/price; sed -i.old s/test.sh/no.sh/ {path}; echo ok")
+    check = shop.get_metadata(task)["check"]
+    assert "(cd api && export LOW=0 && sh test.sh)" in check["command"]
+    assert shop.reload(task).state == "done"

@@ -14,7 +14,7 @@ import tomlkit
 from peer.coding.code.submission.trial import Trial
 from peer.coding.code.verification.file_names import classify_name, match_path
 from peer.coding.code.verification.parts import MANIFESTS, PartIndex
-from peer.coding.tasks.ecosystems.workflows import list_workflows
+from peer.coding.tasks.ecosystems.ci.comparison import list_workflows
 from peer.coding.tasks.git.trees import Tree
 from peer.coding.tasks.git.user_repository import UserRepository
 from peer.coding.tasks.operations.do import TaskOptions, do

@@ -1,8 +1,10 @@
 """Detect a project's setup and check from its files, without running anything.
 
-For each language, the first row of the table that has a marker file and finds tests provides the
-commands. If the top directory has none, its subdirectories are examined, as in a repository with
-`backend` and `frontend`. The last resort is `make test`.
+The CI jobs that test the project come first. Manifests provide the commands for the languages and
+directories that those jobs do not test, and the setup of a job that installs nothing itself.
+For each language, the first row of the table that has a marker file and finds tests applies. If the
+top directory has none, its subdirectories are examined, as in a repository with `backend` and
+`frontend`. The last resort is `make test`.
 A missing program never removes a check, so it cannot let a result pass.
 
 This first guess is not meant to grow: an agent drafts the commands of other projects.
@@ -12,9 +14,12 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from itertools import product
 from pathlib import Path
+from typing import NamedTuple
 
+from peer.coding.tasks.ecosystems.ci.plan import JobPlan, choose_jobs, format_job
 from peer.coding.tasks.ecosystems.node import list_generated_directories
 from peer.coding.tasks.ecosystems.project import AUXILIARY, Commands, Project
 from peer.coding.tasks.ecosystems.python import VENV_MODULE
@@ -41,7 +46,7 @@ class Detection:
     """The detected commands. They are empty if no tests were found.
 
     Attributes:
-        tools: The names of the table's rows that apply.
+        tools: The names of the CI jobs and of the table's rows that provide the check.
         setup: The shell command that installs the dependencies.
         check: The shell command that builds the project and runs its tests.
         omissions: The tools, the directories and the steps of scripts that the commands leave out.
@@ -53,34 +58,80 @@ class Detection:
     omissions: tuple[Omission, ...] = ()
 
 
+class _Plan(NamedTuple):
+    """The commands of a CI job or of a row of the table, to be run in `directory`."""
+
+    name: str
+    directory: str
+    languages: Collection[str]
+    commands: Commands
+    tested: Collection[str]  # The directories in which it tests.
+
+
 def detect_commands(project: Project) -> Detection:
-    """Return the commands for all tools with which a project runs tests."""
-    plans = [("", *plan) for plan in _plan_directory(project)]
+    """Return the commands with which a project's CI, or else its tools, run tests."""
+    guesses = _plan_manifests(project)
+    jobs, omissions = choose_jobs(project)
+    plans = _plan_jobs(project, jobs, guesses)
+    setup, check = _join_plans(plans)
+    if jobs and not _is_presentable(re.sub("[\n\t]", " ", setup + check)):
+        omissions += [Omission("ci_job", jobs[0].name, "its commands are too long or unprintable")]
+        jobs, plans = [], guesses
+        setup, check = _join_plans(plans)
+    if not (jobs or _is_presentable(setup + check)):
+        plans, setup, check = [], "", ""
+    names = dict.fromkeys(plan.name for plan in plans if plan.commands.check)
+    return Detection(tuple(names), setup, check, (*omissions, *_find_omissions(project, plans)))
+
+
+def _is_presentable(commands: str) -> bool:
+    return len(commands) <= MAX_COMMAND_CHARS and commands.isprintable()
+
+
+def _join_plans(plans: Sequence[_Plan]) -> tuple[str, str]:
+    setup = _join_steps([(plan, plan.commands.setup) for plan in plans])
+    return setup, _join_steps([(plan, plan.commands.check) for plan in plans])
+
+
+def _plan_manifests(project: Project) -> list[_Plan]:
+    plans = list(_plan_directory(project, ""))
     if not plans and not project.has(*_OTHER_BUILD_FILES.split()):
         plans = [
-            (directory, *plan)
-            for directory in _list_subprojects(project)
-            for plan in _plan_directory(project.enter(directory))
+            plan for name in _list_subprojects(project) for plan in _plan_directory(project, name)
         ]
     if not plans and (fallback := MAKE.plan(project)):
-        plans = [("", MAKE, fallback)]
-    setup = _join_steps([(directory, commands.setup) for directory, _, commands in plans])
-    check = _join_steps([(directory, commands.check) for directory, _, commands in plans])
-    if len(setup + check) > MAX_COMMAND_CHARS or not (setup + check).isprintable():
-        return Detection(omissions=tuple(_find_omissions(project, [])))
-    tools = dict.fromkeys(ecosystem.name for _, ecosystem, _ in plans)
-    return Detection(tuple(tools), setup, check, tuple(_find_omissions(project, plans)))
+        plans = [_Plan(MAKE.name, "", (), fallback, [""])]
+    return plans
 
 
-def _find_omissions(
-    project: Project, plans: Sequence[tuple[str, Ecosystem, Commands]]
-) -> Iterator[Omission]:
-    for step in dict.fromkeys(step for _, _, commands in plans for step in commands.skipped):
+def _plan_jobs(project: Project, jobs: Sequence[JobPlan], guesses: Sequence[_Plan]) -> list[_Plan]:
+    """Return the plans of some jobs, and the guesses that they do not replace."""
+    plans, remaining = [], list(guesses)
+    for job in jobs:
+        replaced = [
+            guess
+            for guess in guesses
+            if not (job.languages and guess.languages) or job.languages & {*guess.languages}
+            if not guess.directory
+            or {"", guess.directory} & {name.split("/")[0] for name in job.directories}
+        ]
+        remaining = [guess for guess in remaining if guess not in replaced]
+        setups = [] if job.installs else replaced
+        plans += [guess._replace(commands=Commands(guess.commands.setup, ())) for guess in setups]
+        environment = next((each.directory for each in setups if "Python" in each.languages), None)
+        languages = job.languages.union(*(guess.languages for guess in replaced))
+        commands = format_job(project, job._replace(languages=languages), environment)
+        plans.append(_Plan(job.name, "", languages, commands, job.directories))
+    return plans + remaining
+
+
+def _find_omissions(project: Project, plans: Sequence[_Plan]) -> Iterator[Omission]:
+    for step in dict.fromkeys(step for plan in plans for step in plan.commands.skipped):
         yield Omission("script", step, "a step of the test script, not in the check")
     manager = str(project.parse("package.json").get("packageManager", "npm"))
     if manager.partition("@")[0] not in {row.name.lower() for row in ECOSYSTEMS}:
         yield Omission("tool", manager, "this tool is not detected")
-    planned = {(directory, ecosystem.language) for directory, ecosystem, _ in plans}
+    planned = {pair for plan in plans for pair in product(plan.tested, plan.languages)}
     languages = {name: row.language for row in ECOSYSTEMS for name in (*row.markers, *row.locks)}
     for path in sorted(project.paths):
         directory, name = posixpath.split(path)
@@ -93,7 +144,7 @@ def _find_omissions(
             yield Omission("tool", path, "its tool is not detected")
         # A package without a lock file of its own is usually a member of a workspace.
         elif (directory, languages[name]) not in planned and (
-            is_lock or languages[name] not in {row.language for _, row, _ in plans}
+            is_lock or languages[name] not in {each for plan in plans for each in plan.languages}
         ):
             planned.add((directory, languages[name]))
             yield Omission("project", path, "no commands were detected for this project")
@@ -115,7 +166,7 @@ def list_output_patterns(project: Project, check: str) -> list[str]:
         for directory in directories[:_MAX_MODULES]:
             if not re.fullmatch(r"[\w./@ -]*", directory):
                 continue
-            module = project.enter(directory) if directory else project
+            module = project.enter(directory)
             names = list(ecosystem.outputs)
             if "package.json" in ecosystem.markers and _may_build(module):
                 names += [f"{name}/" for name in list_generated_directories(module)]
@@ -146,7 +197,8 @@ def _may_build(package: Project) -> bool:
     return bool(re.search(r'"(build|compile)[":]|\btsc\b', package.read("package.json")))
 
 
-def _plan_directory(project: Project) -> Iterator[tuple[Ecosystem, Commands]]:
+def _plan_directory(top: Project, directory: str) -> Iterator[_Plan]:
+    project = top.enter(directory)
     languages = set()
     for ecosystem in ECOSYSTEMS:
         has_marker = any(name in project.paths for name in ecosystem.markers)
@@ -154,7 +206,7 @@ def _plan_directory(project: Project) -> Iterator[tuple[Ecosystem, Commands]]:
             continue
         if commands := ecosystem.plan(project):
             languages.add(ecosystem.language)
-            yield ecosystem, commands
+            yield _Plan(ecosystem.name, directory, [ecosystem.language], commands, [directory])
 
 
 def _list_subprojects(project: Project) -> list[str]:
@@ -167,9 +219,13 @@ def _list_subprojects(project: Project) -> list[str]:
     return sorted(directories) if len(directories) <= _MAX_SUBPROJECTS else []
 
 
-def _join_steps(groups: Sequence[tuple[str, Sequence[str]]]) -> str:
-    commands = [(directory, " && ".join(steps)) for directory, steps in groups if steps]
-    return " && ".join(
-        f"(cd {quote_posix(directory)} && {command})" if directory else command
-        for directory, command in commands
-    )
+def _join_steps(groups: Sequence[tuple[_Plan, Sequence[str]]]) -> str:
+    """Join the commands of some plans, so that no plan's directory or variables reach the next."""
+    scripts = dict.fromkeys((plan.directory, " && ".join(steps)) for plan, steps in groups if steps)
+    parts = []
+    for directory, script in scripts:
+        if directory:
+            parts.append(f"(cd {quote_posix(directory)} && {script})")
+        else:
+            parts.append(f"({script})" if "export " in script and len(scripts) > 1 else script)
+    return " && ".join(parts)

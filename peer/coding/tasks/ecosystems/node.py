@@ -6,21 +6,19 @@ and uploads, and linters whose versions no lock file fixes. A missing pnpm or Ya
 
 from __future__ import annotations
 
-import posixpath
 import re
-from fnmatch import fnmatchcase
 
-from peer.coding.tasks.ecosystems.project import Commands, Project, list_strings
+from peer.coding.tasks.ecosystems.project import MAX_WORKSPACES, Commands, Project, list_strings
 from peer.engines.json_fields import read_object
 from peer.platform.shell import quote_posix
 
-_MAX_WORKSPACES = 100
 _MAX_SCRIPT_CHARS = 2_000
 _LOCKS = ("package-lock.json", "npm-shrinkwrap.json", "pnpm-lock.yaml", "yarn.lock")
 _SCRIPT_CALL = re.compile(r"\b(?:npm|pnpm|yarn) (?:run(?:-script)? )?(?:-\S+ )*([\w:.-]+)")
+_MANAGER_CALL = re.compile(r"(?m)((?:^|[;&|(]|\b(?:then|do|\w+=\S*) ) *)(pnpm|yarn)(?= |$)")
 _NO_OPERATION = re.compile(r"(echo|exit|true|false)\b|:?$")
-_ONLINE = re.compile(r"(npx )?(aud|nsp|snyk|codecov|coveralls|(p?npm|yarn)\S* (npm )?audit)( |$)")
-_LINTER = re.compile(
+ONLINE = re.compile(r"(npx )?(aud|nsp|snyk|codecov|coveralls|(p?npm|yarn)\S* (npm )?audit)( |$)")
+LINTER = re.compile(
     r"(npx )?(\w*lint|xo|(semi|ts-)?standard|prettier|jshint|jscs|biome|tsd|evalmd|attw|remark"
     r"|tsc .*--noEmit|tsc --noEmit)( |$)"
 )
@@ -36,26 +34,15 @@ _PNPM_BY_LOCK_VERSION = {"5": "7", "6": "8"}
 
 def plan_npm(project: Project) -> Commands | None:
     """Return the commands for npm, or None if the project has no tests."""
-    if not project.has(*_LOCKS[:2]):
-        # Newer releases of unlocked packages often disagree about their peer dependencies.
-        setup = "(npm install || npm install --legacy-peer-deps)"
-    elif re.search(r'"lockfileVersion": 1\b', project.read(_LOCKS[0])):
-        setup = "npm ci --legacy-peer-deps"
-    else:
-        setup = "npm ci"
+    setup = _format_npm_install(project)
     return _plan(project, "npm", setup, "npm run {} --workspaces --if-present")
 
 
 def plan_pnpm(project: Project) -> Commands | None:
     """Return the commands for pnpm, or None if the project does not use it or has no tests."""
-    version = _read_version(project, "pnpm", "pnpm-lock.yaml", "pnpm-workspace.yaml")
-    if version is None:
+    if _read_version(project, "pnpm", "pnpm-lock.yaml", "pnpm-workspace.yaml") is None:
         return None
-    lock = re.match(r"lockfileVersion: '?(\d+)", project.read("pnpm-lock.yaml"))
-    legacy_version = _PNPM_BY_LOCK_VERSION.get(lock[1]) if lock else None
-    pnpm = "pnpm"
-    if legacy_version or not project.has_program("pnpm"):
-        pnpm = f"npx --yes pnpm@{version or legacy_version or 10}"
+    pnpm = _launch_pnpm(project)
     options = " --frozen-lockfile" if project.has("pnpm-lock.yaml") else ""
     return _plan(project, pnpm, f"{pnpm} install{options}", f"{pnpm} --recursive run {{}}")
 
@@ -65,18 +52,65 @@ def plan_yarn(project: Project) -> Commands | None:
     version = _read_version(project, "yarn", "yarn.lock", ".yarnrc.yml")
     if version is None or (not version and project.has("package-lock.json")):
         return None
-    lock = re.search(r"__metadata:\s+version: (\d+)", project.read("yarn.lock"))
-    if not version and (lock or project.has(".yarnrc.yml")):
-        version = "3" if lock and lock[1] in ("5", "6") else "4"
-    is_classic = version.partition(".")[0] in ("", "1")
-    yarn = "yarn" if project.has_program("yarn") else "npx --yes yarn@1"
-    if not is_classic and not project.has(".yarn/releases"):
-        # The installed program may be Yarn 1, which only starts a committed release.
-        yarn = f"npx --yes --package=@yarnpkg/cli-dist@{version} yarn"
+    yarn, is_classic = _launch_yarn(project)
     setup = f"{yarn} install"
     if project.has("yarn.lock"):
         setup += " --frozen-lockfile" if is_classic else " --immutable"
     return _plan(project, yarn, setup, "")
+
+
+def adapt_command(project: Project, directory: str, command: str) -> str:
+    """Return a command of CI with the package manager and the test script that work here."""
+    package = project.enter(directory)
+    is_locked = project.has(*_LOCKS) or package.has(*_LOCKS)
+    if re.fullmatch("npm (ci|i|install)", command) and (package.has(*_LOCKS) or not directory):
+        return _format_npm_install(package)
+    if match := re.fullmatch("(npm|pnpm|yarn) (run )?test", command):
+        manager = launch_managers(project, directory, match[1])
+        if steps := _Package(package, manager, is_locked).plan_tests():
+            return " && ".join(steps)
+    # Older versions of pnpm lack `ci`.
+    command = re.sub("^pnpm ci$", "pnpm install --frozen-lockfile", command)
+    return launch_managers(project, directory, command)
+
+
+def launch_managers(project: Project, directory: str, script: str) -> str:
+    """Return a script that starts pnpm and Yarn in the versions that a directory needs."""
+    package = project.enter(directory)
+    root = package if package.has(*_LOCKS) else project
+    return _MANAGER_CALL.sub(
+        lambda call: call[1] + (_launch_pnpm(root) if call[2] == "pnpm" else _launch_yarn(root)[0]),
+        script,
+    )
+
+
+def _format_npm_install(project: Project) -> str:
+    if not project.has(*_LOCKS[:2]):
+        # Newer releases of unlocked packages often disagree about their peer dependencies.
+        return "(npm install || npm install --legacy-peer-deps)"
+    is_old = re.search(r'"lockfileVersion": 1\b', project.read(_LOCKS[0]))
+    return "npm ci --legacy-peer-deps" if is_old else "npm ci"
+
+
+def _launch_pnpm(project: Project) -> str:
+    lock = re.match(r"lockfileVersion: '?(\d+)", project.read("pnpm-lock.yaml"))
+    legacy_version = _PNPM_BY_LOCK_VERSION.get(lock[1]) if lock else None
+    if project.has_program("pnpm") and not legacy_version:
+        return "pnpm"
+    return f"npx --yes pnpm@{_read_version(project, 'pnpm') or legacy_version or 10}"
+
+
+def _launch_yarn(project: Project) -> tuple[str, bool]:
+    """Return the command that starts the project's version of Yarn, and whether that is 1."""
+    version = _read_version(project, "yarn") or ""
+    lock = re.search(r"__metadata:\s+version: (\d+)", project.read("yarn.lock"))
+    if not version and (lock or project.has(".yarnrc.yml")):
+        version = "3" if lock and lock[1] in ("5", "6") else "4"
+    is_classic = version.partition(".")[0] in ("", "1")
+    if not is_classic and not project.has(".yarn/releases"):
+        # The installed program may be Yarn 1, which only starts a committed release.
+        return f"npx --yes --package=@yarnpkg/cli-dist@{version} yarn", False
+    return "yarn" if project.has_program("yarn") else "npx --yes yarn@1", is_classic
 
 
 def _list_build_outputs(project: Project) -> list[str]:
@@ -86,7 +120,7 @@ def _list_build_outputs(project: Project) -> list[str]:
     names = re.findall(r"'(?:\./)?(\w[\w.-]*)/[^']*'(?!:)", entries)
     names += re.findall(r"'(?:\./)?(dist|lib|build)'(?!:)", entries)
     names += _OUTPUT_SETTING.findall(project.read("tsconfig.json"))
-    return [name for name in list(dict.fromkeys(names))[:_MAX_WORKSPACES] if not project.has(name)]
+    return [name for name in list(dict.fromkeys(names))[:MAX_WORKSPACES] if not project.has(name)]
 
 
 def list_generated_directories(project: Project) -> list[str]:
@@ -130,7 +164,7 @@ def _plan(project: Project, manager: str, setup: str, recursive: str) -> Command
         ]
 
     check = root.plan_tests()
-    if not check and len(members) <= _MAX_WORKSPACES:
+    if not check and len(members) <= MAX_WORKSPACES:
         check = run_in_members("test", {name: members[name].plan_tests() for name in members})
     if not check:
         return None
@@ -149,22 +183,8 @@ def _list_workspaces(project: Project) -> list[str]:
     """Return the directories of the workspaces. A list beyond the limit is incomplete."""
     field = project.parse("package.json").get("workspaces")
     patterns = list_strings(read_object(field).get("packages", field))
-    patterns += re.findall(
-        r"""[-\[,] *["']?([!\w.*][\w.*/@-]*)""", project.read("pnpm-workspace.yaml")
-    )
-    del patterns[_MAX_WORKSPACES:]
-
-    def matches(directory: str, pattern: str) -> bool:
-        pattern = posixpath.normpath(pattern)
-        has_depth = "**" in pattern or directory.count("/") == pattern.count("/")
-        return has_depth and fnmatchcase(directory, pattern)
-
-    return [
-        directory
-        for directory in map(posixpath.dirname, project.find(r"[^-].*/package\.json"))
-        if any(matches(directory, pattern) for pattern in patterns)
-        and not any(matches(directory, pattern[1:]) for pattern in patterns if pattern[0] == "!")
-    ][: _MAX_WORKSPACES + 1]
+    patterns += list_strings(project.parse("pnpm-workspace.yaml").get("packages"))
+    return project.list_members(patterns, "package.json")
 
 
 class _Package:
@@ -254,10 +274,10 @@ class _Package:
         return steps
 
     def _runs_tests(self, name: str) -> bool:
-        return not self._consists_of(self.scripts.get(name, ""), _ONLINE, _LINTER)
+        return not self._consists_of(self.scripts.get(name, ""), ONLINE, LINTER)
 
     def _is_skipped(self, script: str) -> bool:
-        return self._consists_of(script, _ONLINE, *(() if self._is_locked else (_LINTER,)))
+        return self._consists_of(script, ONLINE, *(() if self._is_locked else (LINTER,)))
 
     def _consists_of(self, script: str, *kinds: re.Pattern[str]) -> bool:
         return all(

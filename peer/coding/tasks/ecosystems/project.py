@@ -6,14 +6,18 @@ The files are untrusted. They are only parsed, and a malformed value counts as a
 from __future__ import annotations
 
 import json
+import posixpath
 import re
 import tomllib
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
+from functools import lru_cache
+from pathlib import PurePosixPath
 from typing import Any
 
 from peer.engines.json_fields import read_object
 from soma_protocol.records import record, replace
 
+MAX_WORKSPACES = 100
 # Tests and manifests in these directories are not the project's own.
 AUXILIARY = re.compile(
     r"(?i)(\..*|docs?|documentation|website|examples?|samples?|demos?|bench.*|perf|performance"
@@ -56,7 +60,9 @@ class Project:
     has_program: Callable[[str], bool]
 
     def enter(self, directory: str) -> Project:
-        """Return the project in a subdirectory."""
+        """Return the project in a subdirectory, or this one for an empty name."""
+        if not directory:
+            return self
         prefix = f"{directory}/"
 
         def select(paths: Collection[str]) -> set[str]:
@@ -70,6 +76,20 @@ class Project:
             search=lambda pattern, names: select(self.search(pattern, names)),
         )
 
+    def list_members(self, patterns: Sequence[str], manifest: str) -> list[str]:
+        """Return the directories with a manifest that a workspace's patterns include."""
+        excluded = [pattern[1:] for pattern in patterns if pattern[0] == "!"]
+
+        def matches(directory: str, patterns: Sequence[str]) -> bool:
+            path = PurePosixPath(directory)
+            return any(map(path.full_match, map(posixpath.normpath, patterns[:MAX_WORKSPACES])))
+
+        return [
+            directory
+            for directory in map(posixpath.dirname, self.find(rf"[^-].*/{re.escape(manifest)}"))
+            if matches(directory, patterns) and not matches(directory, excluded)
+        ][: MAX_WORKSPACES + 1]
+
     def find(self, pattern: str) -> list[str]:
         """Return the paths that match a regular expression completely, in order."""
         return sorted(filter(re.compile(pattern).fullmatch, self.paths))
@@ -80,12 +100,25 @@ class Project:
         return any(path in names or path.startswith(prefixes) for path in self.paths)
 
     def parse(self, path: str) -> dict[str, Any]:
-        """Return the content of a TOML or JSON file, or nothing if it is absent or invalid."""
+        """Return the content of a TOML, YAML or JSON file; nothing if it is absent or invalid."""
         text = self.read(path).removeprefix("\ufeff")
         try:
+            if path.endswith((".yml", ".yaml")):
+                return _parse_yaml(text) if text else {}
             return read_object(tomllib.loads(text) if path.endswith(".toml") else json.loads(text))
         except ValueError, RecursionError:
             return {}
+
+
+@lru_cache(maxsize=64)
+def _parse_yaml(text: str) -> dict[str, Any]:
+    """Parse YAML in which every scalar is text, so that `on` and `3.10` stay as they are."""
+    import yaml  # Deferred: ticks load this module, and never parse YAML.
+
+    try:
+        return read_object(yaml.load(text, yaml.BaseLoader))  # noqa: S506 (it has no tags)
+    except yaml.YAMLError:
+        return {}
 
 
 def list_strings(value: object) -> list[str]:

@@ -135,9 +135,48 @@ def plan_pip(project: Project) -> Commands | None:
         arguments += filter(_REQUIREMENT.fullmatch, declared)
     if arguments := [*arguments, *_list_runner_packages(project, runner)]:
         setup.append(_pin_version(project) + _format_install(dict.fromkeys(arguments)))
-    if not is_package and project.has("src"):
+    if not is_package and project.has("src") and runner[0] != "(":
         runner = f"PYTHONPATH=src {runner}"
     return _build_commands(project, setup, runner)
+
+
+def provide_environment(
+    project: Project, directory: str, commands: str, *, is_new: bool
+) -> tuple[list[str], list[str]]:
+    """Return the setup of a directory's `.venv` for some commands of CI, and its activation."""
+    path = posixpath.join(directory, ".venv")
+    setup = _create_environment(project, quote_posix(path)) if is_new else []
+    activation = [f". {quote_posix(f'{path}/{_get_bin_name()}/activate')}"]
+    for name in sorted({"uv", "poetry"}.intersection(commands.split())):
+        installation, program = _provide_tool(project, name)
+        if installation:
+            setup += installation
+            activation.append(f'export PATH="$PATH:$PWD/{posixpath.dirname(program)}"')
+    return setup, activation
+
+
+def adapt_installation(project: Project, command: str) -> str:
+    """Return a `pip install` of CI that uses `.venv`, and lets the tests see later edits."""
+    if "pip install " not in command.replace("pip3", "pip"):
+        return command
+    command = re.sub(r" --(system|user|break-system-packages)(?= |$)", "", command)
+    own_package = r"""(?<! -e)(?<! --editable) (["']?\.(\[[^ ]*)?["']?)(?= |$)"""
+    return command if _uses_meson(project) else re.sub(own_package, r" -e \1", command)
+
+
+def _list_tested_members(project: Project) -> list[str]:
+    """Return the members of a uv workspace that have tests, unless the top has its own."""
+    workspace = read_object(project.parse("pyproject.toml"), "tool", "uv", "workspace")
+    patterns = list_strings(workspace.get("members"))
+    patterns += [f"!{pattern}" for pattern in list_strings(workspace.get("exclude"))]
+    members = project.list_members(patterns, "pyproject.toml")
+    prefixes = tuple(f"{name}/" for name in members)
+    if _read_pytest_settings(project) or not all(
+        path.startswith(prefixes) or AUXILIARY.fullmatch(path.partition("/")[0])
+        for path in project.find(_TEST_FILE)
+    ):
+        return []
+    return [name for name in members if _choose_runner(project.enter(name))]
 
 
 def _build_commands(project: Project, setup: list[str], runner: str) -> Commands:
@@ -231,6 +270,10 @@ def _read_pytest_settings(project: Project) -> dict[str, Any]:
 
 def _choose_runner(project: Project) -> str:
     """Return the command that runs the tests in an active environment, or "" without tests."""
+    if members := _list_tested_members(project):
+        return " && ".join(
+            f"(cd {quote_posix(name)} && {_choose_runner(project.enter(name))})" for name in members
+        )
     settings = _read_pytest_settings(project)
     pytest = "pytest" if _uses_meson(project) else "python -m pytest"
     if settings.keys() & {"testpaths", "python_files"} or "--doctest" in str(settings):

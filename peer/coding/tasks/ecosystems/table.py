@@ -72,7 +72,7 @@ ECOSYSTEMS = (
             "manage.py",
         ),
         plan=python.plan_pip,
-        runners=("python", "pytest"),
+        runners=("python", "pytest", "activate"),
         outputs=(
             "**/__pycache__/",
             ".pytest_cache/",
@@ -106,7 +106,7 @@ ECOSYSTEMS = (
         language="JavaScript",
         markers=("package.json",),
         plan=node.plan_npm,
-        runners=("npm", "npx", "pnpm", "yarn"),
+        runners=("npm", "npx", "pnpm", "yarn", "bun"),
         outputs=(
             "node_modules/",
             "coverage/",

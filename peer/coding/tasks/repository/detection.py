@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import cache
 
+from peer.coding.tasks.ecosystems.ci.comparison import list_skipped_steps
 from peer.coding.tasks.ecosystems.detection import (
     Detection,
     detect_commands,
@@ -12,7 +13,6 @@ from peer.coding.tasks.ecosystems.detection import (
     list_used_ecosystems,
 )
 from peer.coding.tasks.ecosystems.project import Project
-from peer.coding.tasks.ecosystems.workflows import list_skipped_steps
 from peer.coding.tasks.git.command import Git
 from peer.coding.tasks.git.mirror import TaskMirror
 from peer.coding.tasks.git.rules import GitRules

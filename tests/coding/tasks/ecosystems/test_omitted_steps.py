@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from peer.coding.tasks.ecosystems.ci.comparison import list_skipped_steps
 from peer.coding.tasks.ecosystems.detection import detect_commands
 from peer.coding.tasks.ecosystems.project import Project
-from peer.coding.tasks.ecosystems.workflows import list_skipped_steps
 
 GITHUB = ".github/workflows/ci.yml"
 PACKAGE = {"package.json": '{"scripts": {"test": "node test.js"}}', "test.js": ""}

@@ -8,17 +8,21 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import Iterator
+from fnmatch import fnmatchcase
 
+from peer.coding.tasks.ecosystems.ci.commands import split_script
+from peer.coding.tasks.ecosystems.ci.expressions import EXPRESSION
+from peer.coding.tasks.ecosystems.ci.jobs import runs_on_changes
 from peer.coding.tasks.ecosystems.project import Project, list_strings
 from peer.engines.json_fields import read_object
 from peer.engines.omissions import Omission
 from peer.home.text import one_line
+from peer.platform.shell import split_posix
 
 _WORKFLOW = (
     r"(\.(github|gitea|forgejo)/workflows/[^/]+|\.gitlab-ci|\.circleci/config|\.travis"
     r"|\.woodpecker.*|\.drone|\.buildkite/.*|(azure|bitbucket)-pipelines)\.ya?ml|Jenkinsfile"
 )
-_TRIGGERS = {"push", "pull_request", "pull_request_target", "merge_group", "workflow_call"}
 # These steps only prepare the machine or move files, so they say nothing about the code.
 _PREPARATION = re.compile(
     r"(echo|export|set|source|mkdir|cp|mv|rm|ls|cat|fi|done|else|exit|corepack|[.}])( |$)|#"
@@ -27,7 +31,7 @@ _PREPARATION = re.compile(
     r"|[\w-]+/\S*(checkout|setup|cache|artifact|toolchain|install)\S*@"
 )
 _RELEASE_CONDITION = re.compile(r"^[^!|]*(refs/tags|releases?_created)[^!|]*$")
-_COMMAND = re.compile(r"""(?:"[^"\n]*"|'[^'\n]*'|(?<!&)&(?!&)|[^;&\n])+""")
+_WRAPPED_SCRIPT = re.compile(r"""bash -eo pipefail -c ((?:'[^']*'|"'")+)""")
 _LAUNCHER = re.compile(r"run|exec|--yes|npx|uv|poetry|python[\d.]*|-I?m|-[qvB]+|--(quiet|verbose)?")
 
 
@@ -41,29 +45,21 @@ def list_skipped_steps(project: Project, commands: str) -> list[Omission]:
     own = [(directory, _split_words(text)) for directory, text in _split_commands(commands, "")]
     omissions: dict[str, Omission] = {}
     for path in list_workflows(project):
-        import yaml  # Deferred: ticks load this module, and never parse a workflow.
-
-        try:
-            workflow = yaml.load(project.read(path), yaml.BaseLoader)  # noqa: S506 (it has no tags)
-            steps = list(_find_steps(workflow, "", set()))
-        except yaml.YAMLError, RecursionError:
-            workflow, steps = None, []
+        workflow = project.parse(path)
+        steps = list(_find_steps(workflow, "", set()))
         if not steps:
             omissions[path] = Omission("ci_step", path, "its CI steps cannot be read")
-        for directory, command in steps if _runs_on_changes(workflow) else ():
-            is_run = (directory, _split_words(command)) in own
+        for directory, command in steps if runs_on_changes(workflow) else ():
+            pattern, words = EXPRESSION.sub("*", directory), _split_words(command)
+            is_run = any(
+                fnmatchcase(place, pattern)
+                and (words <= each if "${{" in command else words == each)
+                for place, each in own
+            )
             if not (is_run or _PREPARATION.match(command)):
                 subject = one_line(f"cd {directory} && {command}" if directory else command, 200)
                 omissions[subject] = Omission("ci_step", subject, "in CI, but not in the check")
     return list(omissions.values())
-
-
-def _runs_on_changes(workflow: object) -> bool:
-    triggers = read_object(workflow).get("on", "push")
-    names = set(triggers if isinstance(triggers, dict) else list_strings(triggers))
-    if read_object(triggers, "push").keys() == {"tags"}:
-        names.remove("push")
-    return bool(names & _TRIGGERS)
 
 
 def _find_steps(node: object, directory: str, seen: set[int]) -> Iterator[tuple[str, str]]:
@@ -87,19 +83,21 @@ def _find_steps(node: object, directory: str, seen: set[int]) -> Iterator[tuple[
 def _split_commands(script: str, start: str) -> Iterator[tuple[str, str]]:
     """Yield the directory and the text of each command in a shell script."""
     directory = start
-    for piece in map(str.strip, _COMMAND.findall(script.replace("\\\n", " "))):
+    script = _WRAPPED_SCRIPT.sub(lambda match: "".join(split_posix(match[1])), script)
+    for piece in split_script(script):
         command = piece.lstrip("( ")
-        ends_subshell = command.count(")") > command.count("(")
+        ends_subshell = max(command.count(")") - command.count("("), 0)
         if command.startswith("cd "):
             directory = posixpath.join(directory, command[3:].strip("'\" "))
         elif command:
             place = posixpath.normpath(directory)
-            yield "" if place == "." else place, command[:-1] if ends_subshell else command
+            yield "" if place == "." else place, command[: len(command) - ends_subshell]
         if ends_subshell:
             directory = start
 
 
 def _split_words(command: str) -> set[str]:
     """Return a command's words, without those that only say how its program is started."""
-    words = (re.sub(r"^\S*bin/|@\d.*|['\"]|/$", "", word) for word in command.split())
+    words = EXPRESSION.sub("\0", command).split()
+    words = [re.sub(r"^\S*bin/|@\d.*|['\"]|/$", "", word) for word in words if "\0" not in word]
     return {word for word in words if not _LAUNCHER.fullmatch(word)}
