@@ -7,6 +7,7 @@ settings of tools belong to a part, but are not its code, so breaking them would
 
 from __future__ import annotations
 
+import hashlib
 import posixpath
 from collections.abc import Iterable
 from pathlib import PurePosixPath
@@ -21,6 +22,7 @@ from peer.coding.tasks.git.trees import Tree
 
 MANIFESTS = " ".join(language.manifests for language in LANGUAGES)
 _NOT_CODE = ".* *.{config,conf}.* *.d.{ts,cts,mts} {Grunt,gulp}file.* build.rs manage.py"
+_EMPTY_BLOBS = {hashlib.new(name, b"blob 0\0").hexdigest() for name in ("sha1", "sha256")}
 _PROSE = "*.{md,rst,adoc} LICENSE*"
 
 
@@ -37,6 +39,13 @@ class Part(NamedTuple):
 
 def _is_auxiliary(directory: str) -> bool:
     return any(map(AUXILIARY.fullmatch, directory.split("/")))
+
+
+def _marks_package(tree: Tree, path: str) -> bool:
+    """Return whether a file only makes its directory a Python package, and so has no code."""
+    return (
+        posixpath.basename(path) == "__init__.py" and tree.entries[path].object_id in _EMPTY_BLOBS
+    )
 
 
 class PartIndex:
@@ -59,7 +68,7 @@ class PartIndex:
                 part = Part(self._find_directory(path), language)
                 if classify_name(path) == "test":
                     self.tested.add(part)
-                elif not self.is_setting(path):
+                elif not (self.is_setting(path) or _marks_package(tree, path)):
                     self.code.setdefault(part, []).append(path)
 
     def is_setting(self, path: str) -> bool:
