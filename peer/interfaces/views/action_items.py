@@ -176,7 +176,9 @@ def _list_remote_task_items(peer: LocalPeer, *, summarize: bool) -> Iterator[Act
         text += f" ({row.age_text})" if row.as_of else ""
         text += "" if peer.caller.is_agent else f": {one_line(row.title, 60)}"
         remedy = f"read it with `peer request show {short_id}`"
-        if row.needs == "merge":
+        if row.needs == "review":
+            remedy += f", and accept it on {row.holder}"
+        elif row.needs == "merge":
             remedy = f"on {row.holder}, run `peer task diff {short_id}`, which names the next step"
         item = make_action_item(peer, "remote_task", short_id, text, remedy, severity="warn")
         yield replace(item, since=row.updated_at)

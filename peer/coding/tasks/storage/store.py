@@ -55,6 +55,7 @@ _FOREIGN = "(submitter <> '' OR coordinator <> '')"  # Must match the index `tas
 _CHANGES_LOCALLY = "(coordinator = '' OR assignee IS NULL)"
 # This must match the index `task_finished`.
 _FINISHED = "(state = 'done' OR state = 'failed' OR state = 'cancelled')"
+_UNSETTLED = "state <> 'done' AND state <> 'cancelled'"  # Must match the index `task_unsettled`.
 _HAS_LABEL = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
 _HELD_BY_ASSIGNEE = (
     "state = 'running' AND EXISTS (SELECT 1 FROM run"
@@ -172,7 +173,7 @@ class TaskStore(TaskHistory):
             NotFoundError: No task matches.
             UsageError: Several tasks match.
         """
-        matches = self._select("id >= ? AND id < ? ORDER BY id LIMIT 2", prefix, prefix + "\x7f")
+        matches = self.list_by_prefix(prefix)
         is_id = matches or (len(prefix) == _ID_CHARS and prefix.isalnum())
         if len(prefix) < _SHORT_ID_CHARS or not is_id:
             named = self._select("plan > '' AND submitter = '' AND name = ? COLLATE NOCASE", prefix)
@@ -221,12 +222,26 @@ class TaskStore(TaskHistory):
             limit: The maximum number of tasks, or -1 for all.
         """
         state_list = ", ".join(f"'{state}'" for state in states)
+        is_unsettled = "'done'" not in state_list and "'cancelled'" not in state_list
         return self._select(
-            f"state IN ({state_list}) AND {_HAS_LABEL} ORDER BY row_id DESC LIMIT ?",
+            f"{_UNSETTLED if is_unsettled else 1} AND state IN ({state_list})"
+            f" AND {_HAS_LABEL} ORDER BY row_id DESC LIMIT ?",
             label,
             label,
             limit,
         )
+
+    def list_by_prefix(self, prefix: str) -> list[Task]:
+        """Return up to two tasks whose ids begin with a prefix."""
+        return self._select("id >= ? AND id < ? ORDER BY id LIMIT 2", prefix, prefix + "\x7f")
+
+    def list_unsettled(self) -> list[Task]:
+        """Return the tasks that are unfinished or have failed."""
+        return self._select(_UNSETTLED, cached=True)
+
+    def list_finished_since(self, since_ms: int) -> list[Task]:
+        """Return the tasks that have finished at or after a Unix time."""
+        return self._select(f"{_FINISHED} AND since_ms >= ?", since_ms)
 
     def list_recent(self, since_ms: int) -> list[Task]:
         """Return the tasks completed since a time and all queued or running ones, newest first."""
@@ -496,16 +511,19 @@ class TaskStore(TaskHistory):
         condition = "submitter = '' AND json_extract(origin, '$.is_handoff') ORDER BY row_id"
         return self._select(condition, cached=True)
 
-    def list_checkable_results(self) -> list[Task]:
-        """Return the user's done tasks that have a repository or a check, oldest first.
+    def list_checkable_results(self, *, is_own: bool = True) -> list[Task]:
+        """Return the own or the coordinated done tasks with a repository or a check, oldest first.
 
-        Archived tasks with commits are left out, because their merge has settled them.
+        Archived tasks with commits are left out, because their merge has settled them. So are the
+        reports and reviews without commits. The condition must match the index `task_checkable`.
         """
+        owner = "+submitter = ''" if is_own else "+submitter <> '' AND coordinator = ''"
         return self._select(
-            f"{_FINISHED} AND state = 'done' AND submitter = '' AND coalesce(json_extract(code,"
-            " '$.queue'), json_extract(options, '$.check')) IS NOT NULL"
-            f" AND NOT ({ARCHIVED} AND json_extract(code, '$.landed[0]') IS NOT NULL)"
-            " ORDER BY row_id",
+            "state = 'done' AND CASE WHEN json_extract(code, '$.landed[0]') IS NOT NULL"
+            f" THEN NOT {ARCHIVED} ELSE json_extract(origin, '$.review_of') IS NULL"
+            " AND coalesce(iif(json_extract(options, '$.kind') IS 'report', NULL,"
+            " json_extract(code, '$.queue')), json_extract(options, '$.check')) IS NOT NULL END"
+            f" AND {owner} ORDER BY row_id",
             cached=True,
         )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from typing import get_args
 
@@ -155,11 +156,9 @@ def select_tasks(peer: LocalPeer, everything: bool, label: str, limit: int) -> l
 
 def count_tasks(peer: LocalPeer, everything: bool, label: str) -> int:
     """Return the number of tasks from which `select_tasks` chooses."""
-    counts = peer.home[TaskStore].count_by_state(parse_label(label))
     if everything:
-        return sum(counts.values())
-    unfinished = sum(count for state, count in counts.items() if state not in HIDDEN_STATES)
-    return unfinished + len(list_open_results(peer, label))
+        return sum(peer.home[TaskStore].count_by_state(parse_label(label)).values())
+    return len(select_tasks(peer, False, label, sys.maxsize))
 
 
 def count_displayed_states(peer: LocalPeer) -> dict[str, int]:
