@@ -53,7 +53,7 @@ from soma_protocol.records import replace
 if TYPE_CHECKING:
     from peer.agents.requests.kinds import Board
     from peer.membership.stewards.applicants import Applicant
-_MAX_REMOTE_TASKS = 5
+_MAX_LISTED_TASKS = 5
 _TASK_NEEDS = {
     "answer": "needs your answer",
     "review": "needs your review",
@@ -169,7 +169,7 @@ def _list_remote_task_items(peer: LocalPeer, *, summarize: bool) -> Iterator[Act
     if not peer.home.db.read_cached("SELECT 1 FROM listing WHERE finished_at IS NULL LIMIT 1"):
         return
     rows = [row for row in list_remote_tasks(peer).requests if row.needs]
-    shown = rows[:_MAX_REMOTE_TASKS] if summarize and rows[_MAX_REMOTE_TASKS + 1 :] else rows
+    shown = rows[:_MAX_LISTED_TASKS] if summarize and rows[_MAX_LISTED_TASKS + 1 :] else rows
     for row in shown:
         short_id = row.id[:8]
         text = f"task {short_id} on {row.holder} {_TASK_NEEDS[row.needs or 'repair']}"

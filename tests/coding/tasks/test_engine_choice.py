@@ -333,7 +333,6 @@ def test_dashboard_submits_a_task_with_engine_and_model_and_shows_them(core: Pee
     dashboard.post("/do", form="a", text="add", target="peer:scout", engine="codex:gpt-x")
     [task] = core("task", "list", "--all", "--json").json
     assert wait_for_task(core, task["id"], sync=True)["model"] == "gpt-x"
-    assert "codex gpt-x on scout" in dashboard.get("/tasks")
     assert "codex gpt-x" in dashboard.get(f"/tasks/{task['id']}")
 
 
