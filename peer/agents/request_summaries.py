@@ -32,6 +32,7 @@ from peer.bus.mail.assignments import UNASSIGNED, Assignment
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.database import Store
 from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.usage import RUN_SUMS, RunUsage
 from peer.home.text import JsonModel, format_minute, format_timestamp, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
@@ -83,8 +84,8 @@ class RequestSummary(JsonModel):
         goal: The id of the charter's goal that it serves, or None.
         priority: From 0 (most urgent) to 4.
         routine: The name of the routine of which it is a run, or "".
-        cost: In dollars, for its turns and those of its descendants.
-        has_unknown_cost: Whether its own turns have also had usage without a price.
+        cost: In dollars, for its turns and tasks, and those of its descendants.
+        has_unknown_cost: Whether they have also had usage without a price.
         updated_at: The time of its last turn, or else of its creation.
         is_cancelling: Whether its cancellation is pending.
         is_from_person: Whether `sender` is an invited person, and not a member with that name.
@@ -198,15 +199,14 @@ class SummaryStore(Store):
             for key, kind, subject, text, done, *totals, _ in rows
         }
 
-    def list_children(self, ids: Iterable[str]) -> list[tuple[str, str, str, int]]:
-        """Return the id, parent, requester and own micro-USD of each child of some requests."""
+    def list_children(self, ids: Iterable[str]) -> list[tuple[str, str, str, RunUsage]]:
+        """Return the id, parent, requester and own usage of each child of some requests."""
         rows = self._db.read_batched(
-            "SELECT id, parent_id, requester,"
-            " (SELECT total(micro_usd) FROM run WHERE request_id = request.id)"
-            " FROM request WHERE parent_id <> '' AND parent_id IN (:batch)",
+            f"SELECT id, parent_id, requester, {RUN_SUMS} FROM request LEFT JOIN run"
+            " ON request_id = id WHERE parent_id <> '' AND parent_id IN (:batch) GROUP BY +id",
             ids,
         )
-        return [(str(row[0]), str(row[1]), str(row[2]), int(row[3])) for row in rows]
+        return [(str(row[0]), str(row[1]), str(row[2]), RunUsage(*row[3:])) for row in rows]
 
     def match_sending_ids(self, prefix: str) -> list[str]:
         """Return up to three requests that have sent a message whose id has a prefix."""

@@ -35,7 +35,6 @@ from peer.agents.snapshots.changes import (
 from peer.agents.teammates.presence import Observer
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.workspace.omissions import list_omissions
-from peer.bus.delivery.spending import list_remote_usage
 from peer.bus.health.liveness import UNRESPONSIVE_STATES
 from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
@@ -50,10 +49,9 @@ from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.storage import state_keys
 from peer.home.storage.paths import read_identity
-from peer.home.storage.usage import UsageStore
 from peer.home.text import JsonModel, Row, format_timestamp
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.home_peers import open_for_reading, open_home_peer
+from peer.trust.governance.home_peers import has_agents, open_for_reading, open_home_peer
 from peer.trust.policy import Action, find_allowed_ids, show
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, NotFoundError, SomaError
@@ -399,26 +397,25 @@ def list_grants(host: LocalPeer, agent: LocalPeer) -> list[str]:
     return [*grants, *list_approved_grants(agent), *describe_suspensions(host, agent)]
 
 
-def summarize_turns(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
-    """Yield `WorkReport.agents`: the user's agents that have taken a turn since a time."""
-    for agent in list_agents(peer):
+def summarize_work(peer: LocalPeer, since_ms: int) -> tuple[Row, list[Row]]:
+    """Return the total usage of the user's work since a time, and `WorkReport.agents`."""
+    from peer.agents import spending  # As above.
+
+    members = {each.address: each.entries for each in spending.collect_usage(peer, since_ms)}
+    rows = []
+    for agent in list_agents(peer) if has_agents(peer) else ():
         if (agent.last_turn_at or "") < format_timestamp(since_ms):
             continue
-        turns = None
-        usage = list_remote_usage(peer, agent.name, since_ms)
         with open_agent_records(peer, agent.name) as local:
-            if local is not None:
-                turns = local.home[TurnStore].list_turns_since(since_ms)
-            if local is not None and local.folder:  # A heartbeat may be newer than a copy.
-                usage = local.home[UsageStore].list_usage(since_ms, peer.clock.wall_ms())
-        yield {
+            turns = local.home[TurnStore].list_turns_since(since_ms) if local else None
+        row = {
             "name": agent.name,
             "turns": None if turns is None else len(turns),
             "failed": None if turns is None else sum(turn.outcome == "failed" for turn in turns),
             "last_turn_at": agent.last_turn_at,
-            "tokens": sum(entry.tokens for entry in usage),
-            "cost": sum(entry.micro_usd for entry in usage) / 1e6,
         }
+        rows.append(row | spending.sum_usage(members.get(peer.full_address(agent.name), ())))
+    return spending.sum_usage(spending.list_own_usage(peer, since_ms)), rows
 
 
 def list_agent_turns(agent: LocalPeer, limit: int) -> list[TurnSummary]:

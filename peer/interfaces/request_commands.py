@@ -17,7 +17,7 @@ from peer.agents.requests.orders import check_may_join
 from peer.agents.requests.records import list_own_agents
 from peer.home.local_peer import LocalPeer
 from peer.home.sanitize import sanitize_text
-from peer.home.text import format_count, format_duration, format_known_cost, format_usd, one_line
+from peer.home.text import format_count, format_duration, format_known_cost, one_line
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.operations.request import cancel_request, retry_request
 from peer.interfaces.views.requests import (
@@ -84,7 +84,7 @@ def _format_board(host: LocalPeer, agent: str, *, is_by_goal: bool) -> str:
     blocks = [f"! {gap}" for gap in board.gaps]
     if is_by_goal:
         texts = load_goal_texts(host)
-        for group in group_by_goal(board.requests, [*texts]):
+        for group in group_by_goal(host, board.requests, [*texts]):
             blocks.append(_format_goal(group, texts.get(group.goal, ""), now_ms))
             blocks += _format_nodes(group.nodes, MAX_REQUESTS_PER_GOAL, now_ms)
     else:
@@ -99,7 +99,8 @@ def _format_board(host: LocalPeer, agent: str, *, is_by_goal: bool) -> str:
 def _format_goal(group: GoalGroup, text: str, now_ms: int) -> str:
     heading = f"GOAL {group.goal}: {text}".removesuffix(": ") if group.goal else "WITHOUT A GOAL"
     facts = [
-        f"{group.request_count} open" + (f" ({format_usd(group.cost)})" if group.cost else ""),
+        f"{group.request_count} open",
+        group.cost,
         f"last progress {_format_age(group.updated_at, now_ms)} ago" if group.nodes else "",
     ]
     return f"{one_line(heading, _MAX_LINE_CHARS)}\n{', '.join(filter(None, facts))}"

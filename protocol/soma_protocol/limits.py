@@ -112,6 +112,7 @@ sessions_max = 64  # Agent sessions in a heartbeat.
 private_data_max = 128  # Connections and folders of an agent in a heartbeat.
 named_people_max = 20  # People of an agent, or approvers of a connection.
 announced_tasks_max = 32  # Tasks in a heartbeat.
+project_chars_max = 100
 spending_groups_max = 48  # Combinations of model, project and labels in a heartbeat.
 spending_entries_max = 256  # Totals of usage in a heartbeat.
 usage_max = 10_000_000_000  # Each amount in such a total, so that sums fit into JSON integers.

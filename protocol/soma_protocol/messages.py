@@ -96,6 +96,7 @@ class Note:
         routine: The name of the author's routine or reminder of which it is the report.
         is_cancellation: Whether it only says that its author's owner has cancelled a request.
         source: The reply whose files it has, and whose text follows its first line.
+        project: As in `Question`.
     """
 
     kind: ClassVar[str] = "note"
@@ -103,6 +104,7 @@ class Note:
     routine: Line | None = None
     is_cancellation: bool | None = None
     source: Source | None = None
+    project: Line | None = None
 
 
 @record(kw_only=True)
@@ -120,6 +122,7 @@ class Question:
         is_chat: Whether it continues a chat, so that it may steer a running turn (CAUSE-30).
         is_forwarded: Whether it only passes on another person's message, which is attached.
         goal: The id of the charter's goal that it serves.
+        project: The client to which its cost is booked (SPEND-4).
         parent: The id of the author's request for which it is asked.
         quote: A passage to which the text refers. It lacks the author's authority (PHONE-9).
         after: The requests whose answers its author passes on, in notes that have it as `thread`.
@@ -136,6 +139,7 @@ class Question:
     is_chat: bool | None = None
     is_forwarded: bool | None = None
     goal: Word | None = None
+    project: Line | None = None
     parent: ItemId | None = None
     quote: Text | None = None
     after: RequestIds | None = None

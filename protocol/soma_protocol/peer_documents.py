@@ -316,6 +316,9 @@ class AgentStatus:
 
 
 UsageCount = Annotated[int, Between(0, limits.usage_max)]
+WrappedKeys = Annotated[
+    tuple[tuple[PeerName, Ciphertext], ...], AtMost(limits.heartbeat_readers_max)
+]
 SpendingEntry = tuple[Millis, Count, UsageCount, UsageCount, UsageCount, UsageCount]
 
 
@@ -325,14 +328,19 @@ class SpendingGroup:
 
     Attributes:
         model: The engine, followed by a space and the model if that is known.
-        project: The name of the tasks' repository.
-        private: True if the project and the labels are withheld.
+        project: The name of the client, or else of the tasks' repository.
+        private: True if the project, the labels and the goal are withheld.
+        agent: The author's agent that has added the tasks.
+        worker: In the encrypted version, another user's peer that ran the tasks for the author.
     """
 
     model: Line
     project: Line | None = None
     labels: Topics | None = None
     private: bool | None = None
+    agent: PeerName | None = None
+    goal: Word | None = None
+    worker: AddressText | None = None
 
 
 @record(kw_only=True)
@@ -343,10 +351,14 @@ class Spending:
         entries: Totals by period and group. Each has the time of its latest session, its group's
             position in `groups` from 1 (or 0 for none), the tokens, the cost in millionths of a
             dollar, the number of sessions, and the number of those that reported no cost.
+        encrypted: A version with all names, for the other machines of the author's user (SPEND-3).
+        wrapped_keys: The name of each such machine, with the key of `encrypted`.
     """
 
     groups: Annotated[tuple[SpendingGroup, ...], AtMost(limits.spending_groups_max)] = ()
     entries: Annotated[tuple[SpendingEntry, ...], AtMost(limits.spending_entries_max)] = ()
+    encrypted: Ciphertext | None = None
+    wrapped_keys: WrappedKeys | None = None
 
 
 @record(kw_only=True)
@@ -396,10 +408,7 @@ class Heartbeat:
     agent: AgentStatus | None = None
     spending: Spending | None = None
     encrypted: Ciphertext | None = None
-    wrapped_keys: (
-        Annotated[tuple[tuple[PeerName, Ciphertext], ...], AtMost(limits.heartbeat_readers_max)]
-        | None
-    ) = None
+    wrapped_keys: WrappedKeys | None = None
     extra_fields: ExtraFields = None
 
 

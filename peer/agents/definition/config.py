@@ -246,6 +246,7 @@ class AgentConfig:
         directory: The absolute path, without links, in which turns run.
         role: One line that tells the agent and its teammates what it is for.
         lead: Whether it gets its owner's goals, and the notes about the team's trouble.
+        project: The client to which the cost of a request is booked unless it names one, or "".
         engines: Each `ENGINE` or `ENGINE:MODEL`. The later ones are fallbacks.
         command: A shell command.
         function: A Python function as `FILE:NAME`. A relative path starts at `directory`.
@@ -280,6 +281,7 @@ class AgentConfig:
     directory: str
     role: str = ""
     lead: bool = False
+    project: str = ""
     engines: tuple[str, ...] = ()
     command: str = ""
     function: str = ""

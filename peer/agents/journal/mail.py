@@ -18,6 +18,7 @@ from peer.agents.turns.repairs import find_repaired_request
 from peer.agents.turns.requests import check_may_end
 from peer.agents.turns.store import Request, TurnRecord, TurnStore
 from peer.agents.turns.succession import may_be_begun
+from peer.bus.mail.recipients import is_own_audience
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
@@ -88,6 +89,8 @@ class MailJournal(TurnJournal[LocalPeer]):
                 request = find_repaired_request(peer, turn, goal, after) or request
                 bodies = [_name_parent(body, request) for body in bodies]
             priority = request.priority
+        if request and request.project and not is_reply and is_own_audience(peer, addresses):
+            bodies = [_name_project(body, request.project) for body in bodies]
         served = question if is_reply else None
         is_in_doubt = not is_reply and may_be_begun(peer, turn.journal_id)
         return SendAction(served, earlier_ids, record, bodies, priority, is_in_doubt)
@@ -126,6 +129,12 @@ def _name_parent(body: Body, request: Request) -> Body:
     if not isinstance(body, Question):
         return body
     return replace(body, parent=request.id, goal=body.goal or request.goal or None)
+
+
+def _name_project(body: Body, project: str) -> Body:
+    if isinstance(body, Question | Note) and not body.project:
+        return replace(body, project=project)
+    return body
 
 
 def describe_send(

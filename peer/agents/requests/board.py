@@ -43,6 +43,7 @@ from peer.home.agent_facts import is_agent_home
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.usage import RunUsage
 from peer.home.text import one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import build_classifier
@@ -397,7 +398,7 @@ class _View:
     def complete(self, requests: Sequence[RequestSummary]) -> list[RequestSummary]:
         """Add the descendants' costs, the viewer's orders, and the reasons for queueing."""
         agents = {request.id: request.agent for request in requests}
-        costs = {} if self._is_agent else self._sum_descendants(agents)
+        costs = {} if self._is_agent else self._list_descendant_usage(agents)
         ordered_ids = self._viewer.home[SummaryStore].list_ordered_ids(agents)
         queued = {request.agent for request in requests if request.state == "queued"}
         obstacles = {name: self._find_obstacle(name) for name in queued}
@@ -405,7 +406,9 @@ class _View:
         for request in requests:
             changes: dict[str, object] = {}
             if request.id in costs:
-                changes["cost"] = round(request.cost + costs[request.id] / 1e6, 6)
+                _, micro_usd, charge = map(sum, zip(*costs[request.id], strict=True))
+                changes["cost"] = round(request.cost + micro_usd / 1e6, 6)
+                changes["has_unknown_cost"] = request.has_unknown_cost or charge > 0
             # Any peer can name a parent, but only that request's agent can start a child for it.
             if request.parent and agents.get(request.parent, request.sender) != request.sender:
                 changes["parent"] = None
@@ -432,11 +435,11 @@ class _View:
                 attached.append(replace(row, parent=str(parent.id), goal=goal) if parent else row)
         return attached
 
-    def _sum_descendants(self, agents: dict[str, str]) -> dict[str, int]:
-        """Return the micro-USD of the descendants of requests, given their agents by id."""
+    def _list_descendant_usage(self, agents: dict[str, str]) -> dict[str, list[RunUsage]]:
+        """Return the usage of each descendant of requests, given their agents by id."""
         agents = dict(agents)
         parents: dict[str, str] = {}
-        own_costs: dict[str, int] = {}
+        own_costs: dict[str, RunUsage] = {}
         generation = list(agents)
         for _ in range(_MAX_GENERATIONS):
             children = [
@@ -445,16 +448,16 @@ class _View:
                 for row in self._records.read(name, partial(_list_children, generation)) or ()
             ]
             generation = [child[1] for child in children if child[1] not in agents]
-            for name, child_id, parent_id, requester, micro_usd in children:
+            for name, child_id, parent_id, requester, usage in children:
                 agents.setdefault(child_id, name)
                 if requester == self._viewer.full_address(agents[parent_id]):
-                    parents[child_id], own_costs[child_id] = parent_id, micro_usd
-        totals: dict[str, int] = {}
-        for child_id, micro_usd in own_costs.items():
+                    parents[child_id], own_costs[child_id] = parent_id, usage
+        totals: dict[str, list[RunUsage]] = {}
+        for child_id, usage in own_costs.items():
             ancestors = [child_id]
             while (parent := parents.get(ancestors[-1])) and parent not in ancestors:
                 ancestors.append(parent)
-                totals[parent] = totals.get(parent, 0) + micro_usd
+                totals.setdefault(parent, []).append(usage)
         return totals
 
     def _find_obstacle(self, name: str) -> str:
@@ -512,7 +515,7 @@ def _find_awaiting_request(row: RequestSummary, agent: LocalPeer) -> Request | N
     return _find_stored(agent, cause.request_id) if cause else None
 
 
-def _list_children(ids: Sequence[str], agent: LocalPeer) -> list[tuple[str, str, str, int]]:
+def _list_children(ids: Sequence[str], agent: LocalPeer) -> list[tuple[str, str, str, RunUsage]]:
     return agent.home[SummaryStore].list_children(ids)
 
 

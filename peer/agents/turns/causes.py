@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from peer.agents.turns import outcomes, succession
 from peer.agents.turns.hooks import TurnHooks
-from peer.agents.turns.limits import find_obstacle
+from peer.agents.turns.limits import find_obstacle, import_task_usage
 from peer.agents.turns.requesters import refuse_unheard_message
 from peer.agents.turns.states import activate_cause, apply_event
 from peer.agents.turns.store import LINKED, Cause, TurnStore
@@ -38,6 +38,7 @@ _TITLE_CHARS = 76
 def collect_causes(peer: LocalPeer) -> None:
     """Store the causes that have arisen since the last call. Requires a transaction."""
     _follow_clock(peer)
+    import_task_usage(peer)
     _collect_items(peer)
     if any(cause.kind == LINKED for cause in peer.home[TurnStore].list_causes("pending")):
         from peer.agents.turns.linked import decline_stale_questions

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import closing, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
 
 from peer.agents.definition.config import EVENT_SHARE, load_agent_config
 from peer.agents.turns.hooks import TurnHooks
@@ -47,13 +47,29 @@ def compute_daily_cost(peer: LocalPeer) -> tuple[int, int]:
 
 def _sum_usage(peer: LocalPeer, since_ms: int) -> RunUsage:
     """Return the usage of an agent's turns, and of its tasks on its host, since a time."""
-    store = peer.home[TurnStore]
-    totals = [store.sum_usage(since_ms)]
-    if store.has_history("task") and (host_folder := find_host_folder(peer.folder)):
-        with closing(open_home_in(host_folder)) as host:
-            until_ms = read_horizon_ms(peer.clock)
-            totals.append(host[UsageStore].sum_agent_usage(peer.name, since_ms, until_ms))
+    totals = [peer.home[UsageStore].sum_usage(since_ms)]
+    with _open_task_runs(peer) as host:
+        if host:
+            totals.append(host.sum_agent_usage(peer.name, since_ms, read_horizon_ms(peer.clock)))
     return RunUsage._make(map(sum, zip(*totals, strict=True)))
+
+
+def import_task_usage(peer: LocalPeer) -> None:
+    """Add the cost of an agent's tasks to that of their requests. Requires a transaction."""
+    with _open_task_runs(peer) as host:
+        if host and (machine := get_authorization(peer).get_host(peer.name)):
+            address, now_ms = peer.full_address(machine), peer.clock.wall_ms()
+            peer.home[UsageStore].import_task_usage(host, address, peer.name, now_ms)
+
+
+@contextmanager
+def _open_task_runs(peer: LocalPeer) -> Iterator[UsageStore | None]:
+    """Yield the runs of an agent's host, or None if the agent has never added a task there."""
+    if peer.home[TurnStore].has_history("task") and (folder := find_host_folder(peer.folder)):
+        with closing(open_home_in(folder)) as host:
+            yield host[UsageStore]
+    else:
+        yield None
 
 
 def compute_remaining_budget(peer: LocalPeer, *, is_restricted: bool = False) -> int:

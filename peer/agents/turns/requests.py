@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from hashlib import sha256
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.store import LINKED, Cause, Request, TurnRecord, TurnStore
 from peer.bus.mail.sender import find_message, list_passed, load_readable_head
 from peer.home.agent_facts import ROUTINE_ORIGIN
@@ -36,7 +37,8 @@ def open_request(peer: LocalPeer, cause: Cause) -> Cause:
     if cause.request_id:
         return cause
     store = peer.home[TurnStore]
-    request = Request(derive_request_id(peer.name, cause), "", cause.added_at)
+    project = load_agent_config(peer.home).project
+    request = Request(derive_request_id(peer.name, cause), "", cause.added_at, project=project)
     message = find_message(peer, cause.subject) if request.id == cause.subject else None
     head = load_readable_head(message) if message else None
     if message is None or head is None:
@@ -51,12 +53,19 @@ def open_request(peer: LocalPeer, cause: Cause) -> Cause:
         _add_earlier_origins(peer, replied.id, message)
         return cause._replace(request_id=replied.id)
     else:
-        body = canonical.decode(message.data)["body"] if message.kind == "question" else {}
+        fields = canonical.decode(message.data)["body"]
+        body = fields if message.kind == "question" else {}
+        # Another user must not book work to this one's clients.
+        if message.kind in ("question", "note") and build_classifier(peer).has_same_user(
+            message.author
+        ):
+            project = fields.get("project") or project
         request = request._replace(
             requester=message.sender,
             is_by_owner=is_from_owner(peer, message),
             parent_id=body.get("parent") or "",
             goal=body.get("goal") or "",
+            project=project,
             priority=head.priority,
             origin=head.origin or "",
             is_confined=bool(head.origin and head.is_confined),

@@ -54,6 +54,7 @@ class Request(NamedTuple):
         origin: For an outsider's request, a text that it shares with the other requests of that
             correspondent, watch or condition, or else its own id. It is "" for any other request.
         is_confined: Whether its turns see no other request; see `peer.agents.turns.sight`.
+        project: The client to which its cost is booked, or "".
     """
 
     id: str
@@ -67,6 +68,7 @@ class Request(NamedTuple):
     cancelled_at: int = 0
     origin: str = ""
     is_confined: bool = False
+    project: str = ""
 
 
 class SentOrder(NamedTuple):
@@ -478,8 +480,17 @@ class TurnStore(UsageStore):
     def start_run(self, turn: TurnRecord, agent: str, engine: str, model: str, now_ms: int) -> int:
         """Store the start of an engine's run in an agent's turn, and return its row id."""
         request = self.find_request(turn.request_id) or Request("", "", 0)
-        names = {"request_id": turn.request_id, "agent": agent, "goal": request.goal}
-        return self.add_run(engine, model, now_ms, turn_id=turn.id, **names)
+        return self.add_run(
+            engine,
+            model,
+            now_ms,
+            turn_id=turn.id,
+            request_id=turn.request_id,
+            agent=agent,
+            goal=request.goal,
+            project=request.project,
+            is_private=bool(request.goal or request.project),
+        )
 
     def find_turn(self, turn_id: int) -> TurnRecord | None:
         """Return the turn with an id, or None."""

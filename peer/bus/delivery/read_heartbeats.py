@@ -24,7 +24,7 @@ from peer.bus.delivery.heartbeat_sections import (
     load_sections,
     validate_sections,
 )
-from peer.bus.delivery.pool_heartbeats import restrict_heartbeat, unwrap_heartbeat_key
+from peer.bus.delivery.pool_heartbeats import restrict_heartbeat, unwrap_key
 from peer.bus.delivery.store_pages import freeze_stream, record_fork
 from peer.home import version
 from peer.home.clock import ClockReading, read_clock
@@ -252,7 +252,7 @@ def _decrypt_if_possible(peer: LocalPeer, heartbeat: Heartbeat) -> _Reading:
     if heartbeat.wrapped_keys is None:
         key = find_cluster_key(peer, key_id) if key_id else None
     else:
-        key = unwrap_heartbeat_key(peer, heartbeat)
+        key = unwrap_key(peer, heartbeat.author, heartbeat.wrapped_keys)
         key_id = b""  # No roster will bring this key.
     if key is None:
         return _Reading(heartbeat, key_id)

@@ -19,8 +19,9 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.home_peers import open_home_peer
+from peer.trust.governance.squads import is_squad_address, list_squad_addressees
 from peer.trust.members import shares_inbox
-from peer.trust.policy import is_hidden_from_caller
+from peer.trust.policy import build_classifier, is_hidden_from_caller
 from soma_protocol import limits, names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX
@@ -171,6 +172,16 @@ def refuse_bridges(
                 "reads no messages, so nothing was sent",
                 f"name a member, as in NAME@{other}",
             )
+
+
+def is_own_audience(peer: LocalPeer, targets: Iterable[str]) -> bool:
+    """Return whether some peers, and all members of some squads, belong to the local user."""
+    members = (
+        list_squad_addressees(peer, name) if is_squad_address(peer, name) else [name]
+        for name in map(peer.short_name, targets)
+    )
+    has_same_user = build_classifier(peer).has_same_user
+    return all(name != ALL and has_same_user(name) for each in members for name in each)
 
 
 def require_encryption(peer: LocalPeer, recipients: list[Recipient]) -> None:

@@ -604,7 +604,8 @@ CREATE TABLE request (
     priority     INTEGER NOT NULL,
     cancelled_at INTEGER NOT NULL,
     origin       TEXT NOT NULL DEFAULT '',
-    is_confined  INTEGER NOT NULL DEFAULT 0
+    is_confined  INTEGER NOT NULL DEFAULT 0,
+    project      TEXT NOT NULL DEFAULT ''
 );
 CREATE INDEX request_added ON request (added_at);
 CREATE INDEX request_origin ON request (origin) WHERE origin <> '';

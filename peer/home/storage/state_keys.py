@@ -157,6 +157,7 @@ LAST_RECEIPT = KeyFamily(BytesKey, "last_receipt")
 CONFIRMED_ORDERS = KeyFamily(TextKey, "confirmed_orders")  # Their digests.
 SPENDING_REPORT = KeyFamily(BytesKey, "spending_report")
 RUN_REVISION = IntKey("run_revision")  # Rises whenever the usage in the table `run` changes.
+RUN_TOTALS = TextKey("run_totals")  # Its totals as JSON, with the revision that they are of.
 ANNOUNCED_BUNDLE_HASH = KeyFamily(TextKey, "announced_bundle_hash")
 BRIDGE_ROUTES = KeyFamily(TextKey, "bridge_routes")  # Each as `LINK>CLUSTER`.
 

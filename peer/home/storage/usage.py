@@ -10,11 +10,14 @@ the engine. Only the peer that ran an engine reports the run, so nothing is coun
 
 from __future__ import annotations
 
+import json
+
 from peer.home.storage import state_keys
-from peer.home.storage.database import Store, make_placeholders
+from peer.home.storage.database import Row, Store, make_placeholders
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.records import NamedTuple
 
+REPORTED_DAYS = 35
 MAX_USAGE = 10**10  # Caps other peers' reports, so that sums fit into JSON integers.
 RUN_SUMS = (
     "CAST(total(tokens) AS INTEGER), CAST(total(micro_usd) AS INTEGER),"
@@ -26,14 +29,20 @@ _HOURLY_MS = 2 * DAY_MS  # Older usage is added up by day.
 _HAS_REACHED_MODEL = (
     "(tokens OR micro_usd OR charge OR (ended_at AND reason = '' AND instr(engine, '@') = 0))"
 )
+_SELECT_VALUE = "SELECT value FROM key_value WHERE name = ?"
 _IS_UNPRICED = "(charge > 0 OR NOT (micro_usd OR is_free))"
 _SELECT_USAGE = (
     f"SELECT max({RUN_TIME}), sum(tokens), sum(micro_usd), count(*), sum({_IS_UNPRICED}),"
     " CASE WHEN is_pool_run THEN 'pool' ELSE engine END, model, project, labels, is_private,"
-    f" submitter, agent, goal FROM run WHERE {RUN_TIME} BETWEEN ?1 AND ?2"
+    f" submitter, iif(turn_id, '', agent), goal FROM run WHERE {RUN_TIME} BETWEEN ?1 AND ?2"
     f" AND (is_own OR is_pool_run) AND {_HAS_REACHED_MODEL} GROUP BY {RUN_TIME}"
     f" - {RUN_TIME} % CASE WHEN {RUN_TIME} < ?3 THEN {DAY_MS} ELSE {HOUR_MS} END,"
     " 6, 7, 8, 9, 10, 11, 12, 13 ORDER BY 1"
+)
+_SUM_REQUESTS = (
+    f"SELECT request_id, max({RUN_TIME}), {RUN_SUMS} FROM run WHERE +agent = ?1 AND request_id IN"
+    f" (SELECT request_id FROM run WHERE agent = ?1 AND {RUN_TIME} > ?2 AND +request_id <> '')"
+    " GROUP BY request_id"
 )
 
 
@@ -66,7 +75,7 @@ class Usage(NamedTuple):
         project: The name of the client, or else of the repository, or "".
         is_private: Whether the project, the labels and the goal must not be disclosed.
         submitter: The full address of the peer that they ran for, or "" for the local peer.
-        agent: The name of the agent whose turns or tasks they served, or "".
+        agent: The name of the agent whose tasks they served, or "".
         worker: The full address of the other peer that ran them, or "".
     """
 
@@ -159,14 +168,60 @@ class UsageStore(Store):
         sql = f"SELECT {RUN_SUMS} FROM run WHERE agent = ? AND {RUN_TIME} BETWEEN ? + 1 AND ?"
         return RunUsage(*self._db.read(f"{sql} AND NOT is_free", agent, since_ms, until_ms)[0])
 
+    def import_task_usage(self, host: UsageStore, address: str, agent: str, now_ms: int) -> None:
+        """Keep an agent's total of each request's tasks on its host, so that its copies have it.
+
+        Args:
+            host: The store of the host, which alone reports these runs.
+            address: The host's full address.
+            agent: The name of the agent, whose store this is.
+            now_ms: The current time.
+        """
+        latest = f"SELECT {RUN_TIME} FROM run WHERE agent = '' ORDER BY 1 DESC LIMIT 1"
+        since_ms = min(self._db.read_int(latest), now_ms) - DAY_MS
+        columns = "request_id, started_at, tokens, micro_usd, charge"
+        source = "FROM run WHERE request_id = ? AND engine = ?"
+        for total in host._db.read(_SUM_REQUESTS, agent, since_ms):
+            if self._db.read_one(f"SELECT {columns} {source}", total[0], address) != total:
+                self._db.write(f"DELETE {source}", total[0], address)
+                self._db.write(
+                    f"INSERT INTO run ({columns}, engine, model, is_own)"
+                    " VALUES (?, ?, ?, ?, ?, ?, '', 0)",
+                    *total,
+                    address,
+                )
+
     def list_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
         """Return the usage of each period from the one that holds `since_ms`, oldest first."""
-        # A run more than a day ahead ran under a wrong clock, and would count for years.
-        until_ms = now_ms - now_ms % HOUR_MS + DAY_MS
-        limits = get_period_start(since_ms, now_ms), until_ms, _get_hourly_start(now_ms)
+        start_ms = get_period_start(since_ms, now_ms)
+        is_recent = start_ms >= get_period_start(now_ms - REPORTED_DAYS * DAY_MS, now_ms)
+        rows = self._load_totals(now_ms) if is_recent else None
         totals = []
-        for row in self._db.read_cached(_SELECT_USAGE, *limits):
+        for row in self._read_totals(start_ms, now_ms) if rows is None else rows:
             engine, model, project, labels, is_private, *owners = row[5:]
             names = f"{engine} {model}".rstrip(), project, tuple(labels.split()), bool(is_private)
             totals.append(Usage._make([*row[:5], *names, *owners, engine if "@" in engine else ""]))
-        return totals
+        # A run more than a day ahead ran under a wrong clock, and would count for years.
+        return [usage for usage in totals if start_ms <= usage.at_ms <= now_ms + DAY_MS]
+
+    def keep_totals(self, now_ms: int) -> None:
+        """Store the totals of the reported days, so that reading them needs no run."""
+        if self._load_totals(now_ms) is None:
+            stamp = self._get_stamp(now_ms)  # This comes first, since a run may end meanwhile.
+            start_ms = get_period_start(now_ms - REPORTED_DAYS * DAY_MS, now_ms)
+            if rows := self._read_totals(start_ms, now_ms):
+                with self._db.atomic():
+                    values = state_keys.RUN_TOTALS.name, json.dumps([stamp, rows])
+                    self._db.write("REPLACE INTO key_value VALUES (?, ?)", *values)
+
+    def _load_totals(self, now_ms: int) -> list[Row] | None:
+        stored = self._db.read_one(_SELECT_VALUE, state_keys.RUN_TOTALS.name)
+        stamp, rows = json.loads(stored[0]) if stored else (None, None)
+        return rows if stamp == self._get_stamp(now_ms) else None
+
+    def _get_stamp(self, now_ms: int) -> list[int]:
+        return [self._db.read_int(_SELECT_VALUE, state_keys.RUN_REVISION.name), now_ms // DAY_MS]
+
+    def _read_totals(self, start_ms: int, now_ms: int) -> list[Row]:
+        until_ms = now_ms - now_ms % DAY_MS + 2 * DAY_MS
+        return self._db.read_cached(_SELECT_USAGE, start_ms, until_ms, _get_hourly_start(now_ms))

@@ -15,7 +15,7 @@ from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
-from peer.home.text import format_known_cost, format_minute, format_usd
+from peer.home.text import format_known_cost, format_minute
 from peer.home.untrusted import quote_untrusted
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import truncate_line, wrap_line
@@ -61,7 +61,7 @@ def list_requests(
     if goal and not board.requests and all(each.id != goal for each in authorization.policy.goals):
         raise NotFoundError(f"the charter has no goal {goal[:40]!r}", "see `peer charter show`")
     empty = "No requests" if include_finished else "No open requests"
-    lines = _format_board(board.requests) if board.requests else [empty]
+    lines = _format_board(peer, board.requests) if board.requests else [empty]
     return Result(board.requests, _quote_for_agent(peer, iter(lines)), [warning, *board.gaps])
 
 
@@ -223,13 +223,13 @@ def _quote_for_agent(peer: LocalPeer, lines: Iterator[str]) -> Iterator[str]:
     return map(quote_untrusted, map(output.unstyle, lines))
 
 
-def _format_board(requests: Sequence[RequestSummary]) -> Iterator[str]:
+def _format_board(peer: LocalPeer, requests: Sequence[RequestSummary]) -> Iterator[str]:
     """Yield the requests by goal, each child below its parent."""
-    for group in group_by_goal(requests):
+    for group in group_by_goal(peer, requests):
         if group.goal or group.request_count < len(requests):
             name = f"Goal {output.sanitize_line(group.goal)}" if group.goal else "Without a goal"
-            cost = f"{format_usd(group.cost)}, " if group.cost else ""
-            yield f"{output.bold(name)}: {cost}last progress {format_minute(group.updated_at)} UTC"
+            facts = group.cost, f"last progress {format_minute(group.updated_at)} UTC"
+            yield f"{output.bold(name)}: {', '.join(filter(None, facts))}"
         for node in group.nodes:
             for depth, request in node.walk():
                 yield from _format_entry(request, "  " * min(depth, _MAX_DEPTH))

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Annotated
 
 from peer.bus.mail.reachability import refresh_if_reachable
-from peer.bus.mail.recipients import is_own_address
+from peer.bus.mail.recipients import is_own_address, is_own_audience
 from peer.bus.mail.send import Kind, Sent, build_message_body, send_items, validate_body
 from peer.bus.mail.wake_report import explain_sent
 from peer.home.caller import require_user
@@ -18,8 +18,9 @@ from peer.interfaces.sending import open_files, report_sent
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.squads import is_squad_address, list_squad_addressees
+from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.messages import Body, Question
+from soma_protocol.messages import Body, Note, Question
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
@@ -48,6 +49,7 @@ def send(
     reply_to: Id | None = None,
     priority: Annotated[int | None, Param(bounds=(0, 4))] = None,
     goal: Annotated[str, Param(metavar="ID")] = "",
+    project: Annotated[str, Param(metavar="NAME")] = "",
     after: Annotated[Sequence[str] | None, Param(metavar="ID")] = (),
     is_offer: Annotated[bool, Param(option="--open")] = False,
     attach: Files = (),
@@ -68,6 +70,7 @@ def send(
         reply_to: ID of the message to reply to.
         priority: From 0 (most urgent) to 4; by default 2, or in a turn that of its request.
         goal: The charter's goal that a question serves.
+        project: Book its cost to this client.
         after: Wait for this request, and pass on its answer.
         is_offer: Offer a question to a squad or to all, for `peer request take`.
         attach: Attach a file.
@@ -102,6 +105,11 @@ def send(
     ]
     if goal:
         bodies = [_name_goal(peer, body, goal) for body in bodies]
+    known = {ALL, *get_authorization(peer).active_members}
+    if any(name not in known and not is_own_address(peer, name) for name in names):
+        refresh_if_reachable(peer)  # It may name a squad that is newer than the last tick.
+    if project:
+        bodies = [_name_project(peer, names, body, project) for body in bodies]
     parent = peer.home.messages.get(reply_to) if reply_to else None
     send_to = partial(
         send_items,
@@ -113,9 +121,6 @@ def send(
         files=open_files(peer, attach),
         encrypt=encrypt,
     )
-    known = {ALL, *get_authorization(peer).active_members}
-    if any(name not in known and not is_own_address(peer, name) for name in names):
-        refresh_if_reachable(peer)  # It may name a squad that is newer than the last tick.
     is_question = any(isinstance(body, Question) for body in bodies)
     if after or is_offer or (is_question and any(is_squad_address(peer, name) for name in names)):
         if not all(isinstance(body, Question) for body in bodies):
@@ -160,3 +165,20 @@ def _name_goal(peer: LocalPeer, body: Body, goal: str) -> Question:
         remedy = f"choose from {', '.join(known)}" if known else "see `peer charter goal add`"
         raise NotFoundError(f"the charter has no goal {goal[:40]!r}", remedy)
     return replace(body, goal=goal)
+
+
+def _name_project(peer: LocalPeer, names: Sequence[str], body: Body, project: str) -> Body:
+    if not isinstance(body, Question | Note):
+        raise UsageError("only a note or a question has a project", "leave out --project")
+    name = project.strip()
+    if not (name and name.isprintable()) or len(name) > limits.project_chars_max:
+        raise UsageError(
+            "the project's name is invalid",
+            f"give one line of 1 to {limits.project_chars_max} characters",
+        )
+    if not is_own_audience(peer, names):
+        raise UsageError(
+            "a project's name stays with your own agents and machines",
+            "send it only to those, or leave out --project",
+        )
+    return replace(body, project=name)

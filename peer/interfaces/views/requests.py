@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from peer.agents.requests.board import RequestSummary
 from peer.home.local_peer import LocalPeer
+from peer.interfaces.views.spending import describe_goal_costs
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_goals
 
@@ -32,20 +33,21 @@ class RequestNode(NamedTuple):
 
 
 class GoalGroup(NamedTuple):
-    """The listed requests of one goal. `goal` is its ID, or "" for the requests without one."""
+    """The listed requests of one goal.
+
+    Attributes:
+        goal: Its ID, or "" for the requests without one.
+        cost: A phrase for its recent cost, with that of requests that are not listed, or "".
+    """
 
     goal: str
     nodes: Sequence[RequestNode]
+    cost: str
 
     @property
     def request_count(self) -> int:
         """The number of its requests, including the children."""
         return sum(1 for node in self.nodes for _ in node.walk())
-
-    @property
-    def cost(self) -> float:
-        """Their cost in dollars. That of a parent includes its children's."""
-        return sum(node.request.cost for node in self.nodes)
 
     @property
     def updated_at(self) -> str:
@@ -79,10 +81,13 @@ def _has_failure(node: RequestNode) -> bool:
     return any(request.state == "failed" for _, request in node.walk())
 
 
-def group_by_goal(requests: Sequence[RequestSummary], goals: Sequence[str] = ()) -> list[GoalGroup]:
+def group_by_goal(
+    viewer: LocalPeer, requests: Sequence[RequestSummary], goals: Sequence[str] = ()
+) -> list[GoalGroup]:
     """Return a group for each goal, with the requests without one last.
 
     Args:
+        viewer: The peer that lists them.
         requests: The requests to group.
         goals: The IDs of goals that get a group even if they have no request.
     """
@@ -90,7 +95,8 @@ def group_by_goal(requests: Sequence[RequestSummary], goals: Sequence[str] = ())
     for request in requests:
         groups.setdefault(request.goal or "", []).append(request)
     order = sorted(groups, key=lambda goal: (not goal, goal))
-    return [GoalGroup(goal, nest_requests(groups[goal])) for goal in order]
+    costs = describe_goal_costs(viewer) if any(order) else {}
+    return [GoalGroup(goal, nest_requests(groups[goal]), costs.get(goal, "")) for goal in order]
 
 
 def load_goal_texts(host: LocalPeer) -> dict[str, str]:

@@ -57,7 +57,10 @@ def build_requests_page(peer: Peer, request: PageRequest) -> Page:
     }
     if view == "goals":
         goal_texts = load_goal_texts(host)
-        values |= {"groups": group_by_goal(board.requests, [*goal_texts]), "goal_texts": goal_texts}
+        values |= {
+            "groups": group_by_goal(host, board.requests, [*goal_texts]),
+            "goal_texts": goal_texts,
+        }
     elif view == "finished":
         number = parse_number(query.get("page", "0"))
         finished = [each for each in board.requests if each.state in FINISHED_STATES]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
+from peer.agents.spending import collect_usage
 from peer.home.text import Row, format_cost
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.spending import describe_member
@@ -19,7 +20,7 @@ MAX_USAGE_ROWS = 20
 def build_usage_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of all members' spending in the last 30 days."""
     now_ms = peer.local.clock.wall_ms()
-    members = spending.collect_usage(peer.local, now_ms - USAGE_DAYS * DAY_MS)
+    members = collect_usage(peer.local, now_ms - USAGE_DAYS * DAY_MS)
     cost_by_day = Counter[str]()
     for member in members:
         for usage in member.entries if member.state != "removed" else ():
@@ -30,7 +31,7 @@ def build_usage_page(peer: Peer, request: PageRequest) -> Page:
     ]
     summaries = {
         by: spending.summarize_spending(peer.local, members, by)
-        for by in ("project", "model", "label")
+        for by in ("project", "goal", "model", "label")
     }
     total = summaries["model"]
     values: Row = {

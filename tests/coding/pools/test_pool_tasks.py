@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.agents.spending import collect_usage
 from peer.bus.delivery.spending import list_usage_by_member
 from peer.bus.mail.knowledge_bodies import build_insight
 from peer.bus.mail.send import send_items
@@ -39,7 +40,6 @@ from peer.home.encryption.keyring import find_cluster_key, get_writing_key
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.departure import DEPARTURE_REASON
 from peer.interfaces.operations.member.list import show_members
-from peer.interfaces.views.spending import collect_usage
 from peer.membership.stewards.halts import sign_halt
 from peer.membership.stewards.squads import update_squad
 from peer.membership.stewards.tickets import cancel_ticket

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from peer.agents.spending import collect_usage
 from peer.bus.delivery import spending
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.storage.options import TaskOptions
@@ -18,7 +19,7 @@ from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_cost
 from peer.interfaces.formatting.spending import format_spending
-from peer.interfaces.views.spending import collect_usage, summarize_spending
+from peer.interfaces.views.spending import summarize_spending
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits
 from soma_protocol.peer_documents import Spending, SpendingGroup
 from tests.support.homes import tasks as homes

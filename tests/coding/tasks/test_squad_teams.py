@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.agents.spending import MemberUsage
 from peer.bus.mail.knowledge_bodies import build_dispute, build_insight
 from peer.bus.mail.send import send_items
 from peer.coding.tasks.dispatch import assign
@@ -14,7 +15,7 @@ from peer.coding.tasks.lifecycle.methods import find_skill, list_skills
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.home.config import settings
 from peer.home.storage.usage import Usage
-from peer.interfaces.views.spending import MemberUsage, summarize_spending
+from peer.interfaces.views.spending import summarize_spending
 from peer.knowledge.insights.visibility import filter_visible
 from peer.membership.stewards.charters import add_goal
 from soma_protocol.governance.documents import SquadSkill

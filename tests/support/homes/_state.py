@@ -15,7 +15,7 @@ from peer.bus.mail.assignments import Assignment, AssignmentStore
 from peer.home.storage import Home, state_keys
 from peer.home.storage.mail.retention import AgeCutoff
 from peer.home.storage.problems import Problem
-from peer.home.storage.usage import RunUsage
+from peer.home.storage.usage import RunUsage, UsageStore
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Severity
 from soma_protocol.remote_text import RemoteText
@@ -367,3 +367,10 @@ def list_journal_entries(owner: HomeOwner, journal_id: int) -> list[JournalEntry
 def list_calls(owner: HomeOwner, journal_id: int = 1) -> list[StoredCall]:
     """Return the changing calls of an agent's journal, in any state."""
     return _get_home(owner)[CallStore].list_in_journal(journal_id)
+
+
+def add_run(owner: HomeOwner, at_ms: int, usage: RunUsage) -> None:
+    """Store a run that belongs to no turn or task."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home[UsageStore].update_run(home[UsageStore].add_run("api", "small", at_ms), None, usage)

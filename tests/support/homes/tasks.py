@@ -167,10 +167,12 @@ def list_task_runs(owner: HomeOwner, task: Task) -> list[AgentRun]:
     return _get_home(owner)[TaskStore].list_runs(task)
 
 
-def set_run_usage(owner: HomeOwner, run_id: int, tokens: int, micro_usd: int) -> None:
+def set_run_usage(
+    owner: HomeOwner, run_id: int, tokens: int, micro_usd: int, charge: int = 0
+) -> None:
     """Set a run's total usage."""
     with _get_home(owner).db.atomic():
-        _get_home(owner)[TaskStore].update_run(run_id, None, RunUsage(tokens, micro_usd))
+        _get_home(owner)[TaskStore].update_run(run_id, None, RunUsage(tokens, micro_usd, charge))
 
 
 def add_resumable_run(owner: HomeOwner, task: Task, engine: str) -> None:

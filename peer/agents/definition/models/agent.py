@@ -196,6 +196,9 @@ class AgentFile(TomlModel):
         description="Whether it is [the lead](../guides/teamwork.md#name-a-lead).",
         examples=[True],
     )
+    project: Annotated[str, Field(max_length=limits.project_chars_max), checked_by(_check_line)] = (
+        Field("", description="The client that its costs are booked to.", examples=["acme"])
+    )
     engine: _Engines = Field(
         [],
         description="The [engine](../guides/engines.md) as `ENGINE` or `ENGINE:MODEL`, or a list "

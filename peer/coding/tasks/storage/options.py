@@ -106,6 +106,7 @@ class TaskOrigin(SharedOrigin):
             `peer.engines.environment`.
         turn_agent: The hosted agent whose turn added the task. Its budget pays, and the task only
             returns a result (TEAM-80).
+        request: That turn's request. The task's cost is booked to it, to `goal` and to `project`.
         approval_reason: Why that agent's task needs a steward's approval, or "" if it does not.
         is_planned: Whether the task comes from a draft that the user accepted.
         requested_on: For the method `plan`, the option `on` before any default, for its tasks.
@@ -122,6 +123,9 @@ class TaskOrigin(SharedOrigin):
 
     account: str = ""
     turn_agent: str = ""
+    request: str = ""
+    goal: str = ""
+    project: str = ""
     approval_reason: str = ""
     is_planned: bool = False
     requested_on: str = ""

@@ -744,6 +744,7 @@ class TaskStore(TaskHistory):
         public = [each for each in ancestry if not each.options.private]
         named = public or ancestry
         queues = (MergeQueueStore(self._db).find_submitted_state(each.code.queue) for each in named)
+        booked = next((each.origin for each in ancestry if each.origin.request), task.origin)
         return self.add_run(
             engine,
             model,
@@ -753,7 +754,9 @@ class TaskStore(TaskHistory):
             session_id=session_id,
             is_own=not (task.is_foreign and "@" in engine),
             agent=task.origin.turn_agent,
-            project=next((queue.project or "" for queue in queues if queue), ""),
+            request_id=booked.request,
+            goal=booked.goal,
+            project=booked.project or next((queue.project or "" for queue in queues if queue), ""),
             labels=" ".join(named[0].options.labels),
             is_private=not public,
             submitter=owner.submitter,

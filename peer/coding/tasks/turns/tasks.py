@@ -336,11 +336,15 @@ def _submit(
     # The result has the marks that a message of this turn would have.
     options = ItemOptions(sender=describe_sender(agent, is_message=True))
     marked = compose_item(agent, Note(text="task"), options)
+    served = agent.home[TurnStore].find_request(turn.request_id)
     origin = TaskOrigin(
         sources=(waits.copy_marks(marked.head, marked.id, marked.id, agent.identity.key),),
         by_agent=True,
         agent=agent.name,
         turn_agent=agent.name,
+        request=turn.request_id,
+        goal=next(iter(request.options.labels), served.goal if served else ""),
+        project=served.project if served else "",
         approval_reason=decision.rule if decision.verdict == "approve" else reason,
     )
     if attach and origin.approval_reason:

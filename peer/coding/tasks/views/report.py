@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from peer.agents.status import summarize_turns
+from peer.agents.status import summarize_work
 from peer.coding.code.results import refresh_results
 from peer.coding.tasks.git.path_text import format_paths
 from peer.coding.tasks.lifecycle.evidence import (
@@ -57,7 +57,6 @@ from peer.interfaces.views.action_items import list_action_items, summarize_acti
 from peer.interfaces.views.activity import summarize_activity
 from peer.interfaces.views.models import ActivityEntry
 from peer.interfaces.views.sections import Entry, Section, format_entries
-from peer.trust.governance.home_peers import has_agents
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
@@ -95,7 +94,8 @@ class WorkReport(JsonModel):
         agents: The user's agents that have taken a turn. Each has a `name`, `last_turn_at`,
             `tokens`, `cost`, and its numbers of `turns` and of `failed` ones, which are None for
             an agent of another machine.
-        cost: The cost of the tasks and turns in US dollars.
+        cost: The known cost in US dollars of the tasks and turns on all of the user's machines.
+        unpriced_runs: The number of their `runs` whose cost is unknown.
     """
 
     outdated: str | None
@@ -110,6 +110,8 @@ class WorkReport(JsonModel):
     unread: int
     tokens: int
     cost: float
+    runs: int = 0
+    unpriced_runs: int = 0
     incidents: tuple[Row, ...] = ()
     agents: tuple[Row, ...] = ()
 
@@ -189,6 +191,8 @@ class WorkReport(JsonModel):
         if self.tokens or self.cost:
             cost = f"about {format_usd(self.cost)} and " if self.cost else ""
             summary += f"; agents used {cost}{self.tokens:,} tokens"
+        if self.unpriced_runs:
+            summary += f"; the cost of {format_count(self.unpriced_runs, 'run')} is unknown"
         return f"{summary}."
 
     def _make_task_section(self, title: str, tasks: Sequence[Row]) -> Section:
@@ -338,7 +342,6 @@ def build_report(
     unmerged = [*_list_unmerged_rows(peer, with_changes)]  # The action items use its findings.
     action_items = list_action_items(peer)
     tasks = [*_list_task_rows(peer, since_ms)]
-    tokens, micro_usd, _ = peer.home[TaskStore].sum_usage(since_ms)
 
     # Sort before formatting, which drops the milliseconds.
     tasks.sort(key=lambda row: row["since"])
@@ -349,10 +352,10 @@ def build_report(
         for task in map(peer.home[TaskStore].get_by_row_id, row_ids)
         if not is_hidden_task(peer, task)
     ]
-    agents = tuple(summarize_turns(peer, since_ms)) if has_agents(peer) else ()
+    usage, agents = summarize_work(peer, since_ms)
     return WorkReport(
         outdated=lag or find_commit_lag(peer),
-        agents=agents,
+        agents=tuple(agents),
         incidents=tuple(summarize_incidents(peer, affected, since_ms)),
         peer=peer.name,
         since=format_timestamp(since_ms),
@@ -363,8 +366,7 @@ def build_report(
         open=tuple(row for row in tasks if row["state"] != "done"),
         events=tuple(summarize_activity(peer, since_ms, omit_current=True)),
         unread=peer.home.messages.count_inbox(),
-        tokens=tokens + sum(agent["tokens"] for agent in agents),
-        cost=micro_usd / 1_000_000 + sum(agent["cost"] for agent in agents),
+        **usage,
     )
 
 

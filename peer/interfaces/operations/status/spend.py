@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from peer.bus.delivery.spending import REPORTED_DAYS
+from peer.agents.spending import collect_usage
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.usage import REPORTED_DAYS
 from peer.home.text import Row
 from peer.home.validation import parse_duration_ms
 from peer.interfaces.formatting.spending import format_spending
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
-from peer.interfaces.views.spending import Grouping, collect_usage, summarize_spending
+from peer.interfaces.views.spending import Grouping, summarize_spending
 from peer.service.tick.receiving import fetch_presence
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS
@@ -35,8 +36,9 @@ def spending(
 
     The cost is the price of the tokens, even if a subscription covers it.
 
-    Note: A task counts for the peer that ran it, and a turn for its agent. The cost is unknown if
-    the engine reports none, and the model has no price.
+    Note: An agent's turns and tasks count for it, and any other task for the peer that ran it. The
+    cost is unknown if the engine reports none, and the model has no price. Usage is dated by the
+    hour, and after two days by the day.
 
     Args:
         by: Group the usage by this.

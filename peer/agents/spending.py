@@ -1,0 +1,163 @@
+"""Collect the usage of all members, from which every view takes its totals.
+
+Each member's figures cover the engines that ran on it. They come from the first of these sources
+that exists, so nothing is counted twice:
+
+1. Its database, if that is in the local home. Only its own user gets the private names.
+2. The report in its latest heartbeat.
+3. The usage that the user's work had there, for a worker that publishes no report.
+
+An agent's tasks then move from its host's figures to its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, suppress
+from typing import NamedTuple
+
+from peer.bus.delivery import spending
+from peer.home.agent_facts import is_agent_home
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import get_home_root, list_identities
+from peer.home.storage.usage import Usage, UsageStore, get_period_start
+from peer.home.text import Row
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import is_pool_worker
+from peer.trust.policy import build_classifier
+from soma_protocol.errors import SomaError
+
+
+class MemberUsage(NamedTuple):
+    """The usage that is booked to one peer.
+
+    Attributes:
+        address: The peer's full address.
+        state: `current`; `stale` if its heartbeats are overdue; `left`; `silent` if none was ever
+            seen; `external` for a worker in another cluster; or `removed` if its key was revoked.
+        reported_ms: The local time up to which the figures are complete, if there is one.
+        has_report: Whether its own figures are known, even if they are for another period.
+    """
+
+    address: str
+    state: str
+    reported_ms: int | None
+    entries: Sequence[Usage]
+    has_report: bool = False
+
+
+def sum_usage(entries: Sequence[Usage]) -> Row:
+    """Return the tokens, the known cost in dollars, and the numbers of all and of unpriced runs."""
+    return {
+        "tokens": sum(usage.tokens for usage in entries),
+        "cost": sum(usage.micro_usd for usage in entries) / 1_000_000,
+        "runs": sum(usage.runs for usage in entries),
+        "unpriced_runs": sum(usage.unpriced_runs for usage in entries),
+    }
+
+
+def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
+    """Return the usage since a time of each member, and of other workers for the user."""
+    classifier = build_classifier(peer)
+    members = _read_members(peer, since_ms)
+    reporters = {address for address, member in members.items() if member.has_report}
+    booked: dict[str, list[Usage]] = {address: [] for address in members}
+    for member in members.values():
+        for usage in member.entries:
+            if not usage.worker:
+                agent = members.get(peer.full_address(usage.agent or member.address), member)
+                is_own = classifier.belongs_to_user_of(agent.address, member.address)
+                is_moved = is_own and "removed" not in (agent.state, member.state)
+                booked[agent.address if is_moved else member.address].append(usage)
+            elif usage.worker not in reporters and not is_pool_worker(usage.worker):
+                model = f"unknown, run by {peer.short_name(usage.worker)}"
+                booked.setdefault(usage.worker, []).append(usage._replace(model=model))
+    described = [
+        (members.get(address) or _describe_neighbour(peer, address))._replace(entries=entries)
+        for address, entries in sorted(booked.items())
+    ]
+    return [member for member in described if member.state != "removed" or member.entries]
+
+
+def list_own_usage(peer: LocalPeer, since_ms: int) -> list[Usage]:
+    """Return the usage since a time on the user's peers, and that of the user's work elsewhere."""
+    has_same_user = build_classifier(peer).has_same_user
+    members = [
+        member
+        for address, member in _read_members(peer, since_ms).items()
+        if member.state != "removed" and (address == peer.address or has_same_user(address))
+    ]
+    entries = [usage for member in members for usage in member.entries]
+    counted = {member.address for member in members if member.has_report}
+    if any(usage.model.partition(" ")[0] == "pool" for usage in entries):  # Its coordinator's.
+        counted.update(filter(is_pool_worker, (usage.worker for usage in entries)))
+    return [usage for usage in entries if usage.worker not in counted]
+
+
+def _read_members(peer: LocalPeer, since_ms: int) -> dict[str, MemberUsage]:
+    """Return each member's own figures by its address, with those that it has of other workers."""
+    now_ms = peer.clock.wall_ms()
+    start_ms = get_period_start(since_ms, now_ms)
+    members = {
+        address: MemberUsage(address, "current", now_ms, entries, has_report=True)
+        for address, entries in _read_local_peers(peer, start_ms)
+    }
+    reporters = spending.list_reporters(peer)
+    for name in {*get_authorization(peer).active_members, *reporters}:
+        if (address := peer.full_address(name)) not in members and not is_pool_worker(address):
+            members[address] = _describe_neighbour(peer, address)._replace(
+                entries=spending.list_remote_usage(peer, name, start_ms),
+                has_report=name in reporters,
+            )
+    return {
+        address: member._replace(entries=_select_since(member.entries, since_ms, now_ms))
+        for address, member in members.items()
+    }
+
+
+def _select_since(entries: Iterable[Usage], since_ms: int, now_ms: int) -> list[Usage]:
+    """Return the periods that have a run since a time. A report cannot split a period."""
+    dated = [(get_period_start(usage.at_ms, now_ms), usage) for usage in entries]
+    starts = {start_ms for start_ms, usage in dated if usage.at_ms >= since_ms}
+    return [usage for start_ms, usage in dated if start_ms in starts]
+
+
+def _read_local_peers(peer: LocalPeer, since_ms: int) -> Iterator[tuple[str, list[Usage]]]:
+    """Yield the address and the usage of each member in the local home."""
+
+    def read(other: LocalPeer) -> list[Usage]:
+        # A turn may serve an outsider, so an agent gets no private names, not even its own.
+        is_own = other is peer or build_classifier(peer).has_same_user(other.address)
+        if is_agent_home(peer.home) or not is_own:
+            return spending.list_published_usage(other)
+        totals = other.home[UsageStore].list_usage(since_ms, peer.clock.wall_ms())
+        return [usage._replace(is_private=False) for usage in totals]
+
+    yield peer.address, read(peer)
+    if peer.folder is None:
+        return
+    authorization = get_authorization(peer)
+    for folder, identity in list_identities(get_home_root(peer.folder), "peers", errors=[]):
+        is_other = identity.network == peer.identity.network and identity.address != peer.address
+        if is_other and authorization.admits(identity.address):
+            with suppress(SomaError):  # Its heartbeat is used instead.
+                other = open_peer(folder, identity, clock=peer.clock)
+                with closing(other.home):
+                    # A copy that was replaced no longer has the member's figures.
+                    if get_authorization(other).member is not None:
+                        yield identity.address, read(other)
+
+
+def _describe_neighbour(peer: LocalPeer, address: str) -> MemberUsage:
+    """Return the state of another peer's report, without its figures."""
+    name = peer.short_name(address)
+    if "@" in name:
+        return MemberUsage(address, "external", None, ())
+    if not get_authorization(peer).admits(address):
+        return MemberUsage(address, "removed", None, ())
+    if (neighbour := peer.home.neighbours.all().get(name)) is None:
+        return MemberUsage(address, "silent", None, ())
+    reported_ms = min(neighbour.seen_wall_ms, neighbour.at)
+    is_overdue = peer.clock.wall_ms() - reported_ms > 2 * neighbour.next_tick_ms + 60_000
+    state = "left" if neighbour.lifecycle == "left" else "stale" if is_overdue else "current"
+    return MemberUsage(address, state, reported_ms, ())
