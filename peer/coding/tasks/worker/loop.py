@@ -39,6 +39,7 @@ from peer.coding.tasks.policy.blockers import find_work_blocker
 from peer.coding.tasks.state_keys import RESUMED_LEASES
 from peer.coding.tasks.storage.rows import AWAITING_SLOT, Task
 from peer.coding.tasks.storage.slots import list_worker_slots
+from peer.coding.tasks.storage.statistics import summarize_watched_tasks
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.storage.worker_files import (
     WAITING_LOCK,
@@ -245,6 +246,10 @@ def _reserve_daily_portion(peer: LocalPeer, task: Task) -> bool:
 
 def _notify_user(peer: LocalPeer) -> None:
     """Report the end of work at once, because without the service the next tick may be far off."""
+    if summarize_watched_tasks(peer.home.db)[0] and not find_work_blocker(peer):
+        from peer.agents.requests.waits import push_reports
+
+        push_reports(peer)
     if is_scan_due(peer):
         from peer.interfaces.chat.sync import send_due
 
