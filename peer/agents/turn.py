@@ -213,10 +213,10 @@ class Turn[PeerT]:
         answer is this id. `attachments` is as in `send`. A question to `all` can have `topics`, and
         every member can read it. `matches` then has the insights that resemble it.
 
-        A squad's name asks one of its members. A question waits for the one or several with the
-        ids in `after`, and gets their answers. One that `is_offer` goes to the first of a squad, or
-        of all, that claims it. It
-        serves the charter's goal with the id `goal`, or else that of the turn's request.
+        A squad's name asks one of its members. A question waits for the agent's questions and
+        tasks in `after`, and gets their results; a task counts once it is merged. One that
+        `is_offer` goes to the first of a squad, or of all, that claims it. It serves the charter's
+        goal with the id `goal`, or else that of the turn's request.
         """
         paths = self._locate_files(attachments)
         if to == "all" and not (after or is_offer or goal):

@@ -49,7 +49,7 @@ def describe_grants(
         yield f"run {_quote_command(config.command or config.function)} for its turns"
     yield from describe_sandbox(host, config)
     if config.repositories:
-        yield f"let it add tasks in {', '.join(config.repositories)}"
+        yield f"let it read and add tasks in {', '.join(config.repositories)}"
     if config.reads_web:
         yield "let it read public web pages"
     for connection in config.connections:

@@ -16,6 +16,8 @@ from peer.agents.assignments.steps import advance
 from peer.agents.requests.results import watch_new_task
 from peer.agents.requests.signals import follow_assignments
 from peer.agents.requests.submission import find_dependencies, flush
+from peer.agents.turns.outcomes import await_outcome, list_outcomes
+from peer.agents.turns.store import TurnStore
 from peer.bus.mail.assignments import Assignment, AssignmentStore, Dependency
 from peer.bus.mail.attachments import join_attachments
 from peer.bus.mail.sender import format_heading, load_readable_head, remove_heading
@@ -28,8 +30,10 @@ __all__ = [
     "Verdict",
     "add_wait",
     "apply_verdicts",
+    "await_task",
     "copy_marks",
     "find_dependencies",
+    "has_held_task",
     "push_reports",
     "watch_new_task",
 ]
@@ -58,6 +62,20 @@ def add_wait(peer: LocalPeer, task_id: str, after: Sequence[Dependency]) -> None
     wait = Assignment(f"{_PREFIX}{task_id}", "", "", "blocked", "", now_ms, now_ms)
     peer.home[AssignmentStore].save(wait._replace(after=tuple(after)))
     advance(peer, wait.id)
+
+
+def await_task(agent: LocalPeer, task_id: str, after: Sequence[Dependency]) -> None:
+    """Let the running turn wait for its new task, and that for `after`. Requires a transaction."""
+    await_outcome(agent, "task", task_id)
+    if after:
+        add_wait(agent, task_id, after)
+
+
+def has_held_task(agent: LocalPeer) -> bool:
+    """Return whether a task or its end is held, because it may be a part of a loop."""
+    held = agent.home[TurnStore].list_causes("held")
+    held += [outcome for cause in held for outcome in list_outcomes(agent, cause.journal_id)]
+    return any(cause.kind == "task" for cause in held)
 
 
 def apply_verdicts(

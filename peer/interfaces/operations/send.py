@@ -71,7 +71,7 @@ def send(
         priority: From 0 (most urgent) to 4; by default 2, or in a turn that of its request.
         goal: The charter's goal that a question serves.
         project: Book its cost to this client.
-        after: Wait for this request, and pass on its answer.
+        after: Await this request or task, and its result.
         is_offer: Offer a question to a squad or to all, for `peer request take`.
         attach: Attach a file.
         encrypt: Allow credentials, but only to named peers on an encrypted network.

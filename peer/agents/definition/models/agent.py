@@ -284,8 +284,8 @@ class AgentFile(TomlModel):
     # Only tasks use it, but a file with it must stay valid without the coding tools (FORMAT-190).
     repos: list[_Folder] = Field(
         [],
-        description="The git repositories in which it may add tasks. Also give it the `packages`, "
-        "`hosts` and `ports` that they need.",
+        description="The git repositories that it may read and add tasks in. Also give it their "
+        "`packages`, `hosts` and `ports`.",
         examples=[["~/shop"]],
     )
     accept_from: Annotated[

@@ -35,7 +35,6 @@ from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission.plan_file import Plan, read_plan
 from peer.coding.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.coding.tasks.submission.request import NewTask
-from peer.coding.tasks.turns.tasks import add_task
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.views.questions import describe_early_acceptance
 from peer.coding.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS, TaskKind
@@ -261,6 +260,8 @@ def _add_turn_task(
     **fields: Any,
 ) -> None:
     """Add the task of a turn's command, and print its id."""
+    from peer.coding.tasks.turns.tasks import add_task  # The user's command needs no agent's code.
+
     agent = invocation.open_context()
     if not is_agent_home(agent.home):
         raise UsageError(f"a turn cannot add tasks as {agent.name}; remove --as")

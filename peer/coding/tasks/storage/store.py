@@ -45,6 +45,7 @@ _SET_OPEN_DEPENDENCIES = (
     " WHERE link.task_row_id = task.row_id AND (other.state <> 'done'"
     " AND NOT (task.method = 'aggregate' AND other.state IN ('failed', 'cancelled'))"
     " OR task.submitter <> '' AND task.coordinator = '' AND other.coordinator <> ''))"
+    " + coalesce(json_array_length(task.origin, '$.awaits'), 0)"
 )
 _NEEDS_BASELINE = "json_extract(code, '$.needs_baseline') IS 1"
 _UNBLOCKED = "open_dependencies + awaiting_approval = 0"  # Must match the index `task_due`.
@@ -142,7 +143,7 @@ class TaskStore(TaskHistory):
             plan,
             encode_column(origin),
         )
-        if after:
+        if after or origin.awaits:
             self.add_dependencies(self.get_by_row_id(row_id), after)
             self._db.write(
                 "UPDATE task SET state = 'waiting' WHERE row_id = ? AND open_dependencies > 0",

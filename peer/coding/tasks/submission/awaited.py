@@ -78,6 +78,13 @@ def add_awaited(origin: TaskOrigin, dependencies: Sequence[Dependency]) -> TaskO
     return replace(origin, awaits=(*origin.awaits, *added))
 
 
+def begin_waiting(host: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
+    """Ask about the work that the user's new tasks await, and return their current rows."""
+    waits.push_reports(host)
+    update_waiting_tasks(host)
+    return [host.home[TaskStore].get_by_row_id(task.row_id) for task in tasks]
+
+
 def update_waiting_tasks(peer: LocalPeer) -> None:
     """Release, fail or requeue the tasks of a machine or an agent whose waits have news."""
     with open_host(peer) if is_agent_home(peer.home) else nullcontext(peer) as host:

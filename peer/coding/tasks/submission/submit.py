@@ -14,9 +14,8 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from peer.agents.requests import waits
 from peer.bus.mail.updates import flush_outbox
 from peer.coding.tasks.budgets import limits
 from peer.coding.tasks.dispatch.announcements import may_announce_new_task, record_announcements
@@ -33,7 +32,6 @@ from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.session_tasks import record_submitted_task
 from peer.coding.tasks.storage.store import TaskStore
-from peer.coding.tasks.submission import awaited
 from peer.coding.tasks.submission.plan_file import unknown_dependency_error
 from peer.coding.tasks.submission.prepare import PreparedTasks, describe_limits
 from peer.coding.tasks.submission.request import SHELL_CHANNELS, NewTask
@@ -52,6 +50,9 @@ from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_registry.batch import get_batching
+
+if TYPE_CHECKING:
+    from peer.agents.requests.waits import Dependency
 
 
 class SubmittedTasks(NamedTuple):
@@ -82,7 +83,7 @@ class _AuthorizedTask(NamedTuple):
     decision: PolicyDecision
     coordinator: str = ""
     queue: MergeQueueState | None = None
-    awaited: Sequence[waits.Dependency] = ()
+    awaited: Sequence[Dependency] = ()
 
 
 def submit_tasks(
@@ -130,15 +131,17 @@ def submit_tasks(
             with prepared.locate_errors(name):
                 added[name] = _insert_task(peer, task, after, prepared, name)
             if task.awaited:
-                waits.add_wait(peer, task.id, task.awaited)
+                from peer.agents.requests.waits import add_wait
+
+                add_wait(peer, task.id, task.awaited)
             in_transaction(added[name])
             if prepared.on_added is not None:
                 prepared.on_added(added[name])
     stored = existing or _send_new_tasks(peer, [added[name] for name in prepared.tasks])
     if any(task.awaited for task in authorized.values()):
-        waits.push_reports(peer)
-        awaited.update_waiting_tasks(peer)
-        stored = [peer.home[TaskStore].get_by_row_id(task.row_id) for task in stored]
+        from peer.coding.tasks.submission.awaited import begin_waiting
+
+        stored = begin_waiting(peer, stored)
     if prepared.channel != "internal":
         for new_task in added.values():
             record_submitted_task(peer, new_task.id)
@@ -158,10 +161,14 @@ def _authorize_tasks(peer: LocalPeer, prepared: PreparedTasks) -> dict[str, _Aut
     """Return the tasks in the order of their dependencies, with coordinators and merge queues."""
     authorized = {}
     for name in prepared.plan.sort_by_dependencies() if prepared.plan else prepared.tasks:
-        with prepared.locate_errors(name, "after"):
-            outside = awaited.split_dependencies(peer, prepared, name)
+        origin, outside = prepared.origin, []
+        if {*prepared.tasks[name].after} - prepared.tasks.keys():
+            from peer.coding.tasks.submission import awaited  # It loads the code of requests.
+
+            with prepared.locate_errors(name, "after"):
+                outside = awaited.split_dependencies(peer, prepared, name)
+            origin = awaited.add_awaited(origin, outside)
         with prepared.locate_errors(name):
-            origin = awaited.add_awaited(prepared.origin, outside)
             task = _authorize_task(peer, prepared.tasks[name], prepared, origin)
             authorized[name] = task._replace(awaited=outside)
             if prepared.parent is not None:

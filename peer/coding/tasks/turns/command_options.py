@@ -13,7 +13,7 @@ from peer.interfaces.cli.options import ExtraOptions
 
 @click.command(cls=ExtraOptions)
 @click.option(
-    "--repo", "repos", multiple=True, metavar="PATH", help="Let it add tasks in a repository"
+    "--repo", "repos", multiple=True, metavar="PATH", help="Let it read and add tasks there"
 )
 def options(add_agent: Callable[..., None], invocation: Invocation, /, **values: Any) -> None:
     """--repo is repeatable in the same way."""

@@ -26,7 +26,6 @@ from peer.agents.peers import open_host
 from peer.agents.requests import waits
 from peer.agents.turns.causes import is_item_cause
 from peer.agents.turns.limits import compute_remaining_budget
-from peer.agents.turns.outcomes import await_outcome, list_outcomes
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.bus.mail.send import ItemOptions, compose_item
 from peer.bus.mail.sender import describe_sender, find_message
@@ -157,9 +156,7 @@ def add_task(
 
 
 def _require_not_held(agent: LocalPeer) -> None:
-    held = agent.home[TurnStore].list_causes("held")
-    held += [outcome for cause in held for outcome in list_outcomes(agent, cause.journal_id)]
-    if any(cause.kind == "task" for cause in held):
+    if waits.has_held_task(agent):
         raise HumanNeededError(
             "your tasks are stopped, because they may be a loop",
             f"your owner can allow more with `peer agent resume {agent.name}`",
@@ -365,9 +362,7 @@ def _submit(
         title = one_line(task.text, _SUMMARY_CHARS)
         with agent.home.transaction():
             record_action(agent, turn, "task", arguments, result=task.id, text=title)
-            await_outcome(agent, "task", task.id)
-            if questions:
-                waits.add_wait(agent, task.id, questions)
+            waits.await_task(agent, task.id, questions)
 
     origin = add_awaited(origin, questions)
     prepared = prepare_tasks(host, request, "internal", origin=origin, input_files=files)
