@@ -18,7 +18,7 @@ from tests.coding.tasks.ecosystems.test_detection import (
 )
 
 GITHUB = ".github/workflows/ci.yml"
-PACKAGE = build_package(gen="node gen.js", lint="eslint .", ship="npm publish") | {
+PACKAGE = build_package(gen="node gen.js", lint="eslint .", ship="npm publish", cover="c8 jest") | {
     "package-lock.json": ""
 }
 MEMBERS = PACKAGE | move("api", PACKAGE) | move("web", PACKAGE)
@@ -49,6 +49,7 @@ def detect(files, missing=""):
             write_job("npm ci", "npm run lint", "npm test", "npm run build", "npm run ship"),
             "npm test && npm run build && npm run lint",
         ),
+        (write_job("npm test", "npm run cover", "npm run test:perf"), "npm test"),
         (write_job("cd api && npm test"), "(cd api && npm test)"),
         (
             write_job("npm test", defaults={"run": {"working-directory": "./api/"}}),

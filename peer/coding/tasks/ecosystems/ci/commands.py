@@ -45,6 +45,7 @@ _PURPOSES: tuple[tuple[Purpose, str], ...] = (
         r"(sudo )?(apt|apt-get|apk|dnf|yum|brew|sysctl)|(echo|printf)(?!.*>)",
     ),
     ("machine", r"echo .*GITHUB_(OUTPUT|STEP_SUMMARY)\S*"),
+    ("blocked", rf"{_MANAGER}( run)? (\S+:)?(perf|bench)\S*"),  # These measure the machine.
     ("machine", r"set|ls|pwd|env|which|true|fi|done|corepack|rustup|git (config|fetch|submodule)"),
     ("machine", r"\S+ (--version|-[vV]|version|env|list|freeze)$|\S+ (config|cache|store)"),
     ("machine", r"uv (python|venv( \.venv)?$)|pip3? install( -U| --upgrade)? pip$"),

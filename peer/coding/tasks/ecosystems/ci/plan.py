@@ -179,6 +179,13 @@ def _find_problem(project: Project, command: Command, commands: Sequence[Command
 
 def _plan_job(project: Project, job: Job, commands: Sequence[Command]) -> JobPlan:
     commands = [command for command in commands if not command.is_blocked]
+    # A script such as `coverage` only repeats the tests that the job also runs by their name.
+    tested = {each.directory for each in commands if _is_test(each) and _names_tests(each)}
+    commands = [
+        each
+        for each in commands
+        if each.purpose != "test" or _names_tests(each) or each.directory not in tested
+    ]
     count = _count_needed(commands)
     needed = [each for each in commands[:count] if each.purpose not in ("machine", "lint")]
     # An installation may need the files that an earlier command creates.
