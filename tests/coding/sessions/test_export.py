@@ -105,7 +105,7 @@ def test_claude_export_omits_everything_but_the_conversation(machine: Machine) -
     machine.write_claude(
         user("<system-reminder>PRIVATE</system-reminder>Fix it."),
         {"type": "attachment", "attachment": {"type": "instructions", "prompt": "PRIVATE"}},
-        user("PRIVATE", type="api-request-blob"),
+        user("PRIVATE", type="api-request-blob", version=None),
         user("PRIVATE", isMeta=True),
         agent("PRIVATE", isSidechain=True),
         user("PRIVATE", origin={"kind": "task-notification"}),
@@ -118,6 +118,7 @@ def test_claude_export_omits_everything_but_the_conversation(machine: Machine) -
     )
     error = reader.describe_error("rate_limit").text
     assert machine.list_texts() == ["Fix it.", "Write file_path: a.py", error]
+    assert "version" not in machine.list_omitted()
 
 
 def test_codex_export_omits_everything_but_the_conversation(machine: Machine) -> None:

@@ -29,7 +29,7 @@ from peer.engines.interface.conversation import ConversationEntry
 from peer.engines.json_fields import Json, get_text, list_objects, read_object
 
 _VERSIONS = KnownVersions("2.1.358", "2.1.361")
-_RECORD_TYPES = ("user", "assistant", "attachment", "system", "progress", "api-request-blob")
+_RECORD_TYPES = ("user", "assistant", "attachment", "system", "progress")
 _BLOCK_TYPES = ("text", "tool_use", "tool_result", "thinking", "redacted_thinking", *FILE_MARKERS)
 _USER_FIELDS = ("cwd", "gitBranch", "toolUseResult", "userFeedback")
 _MAX_HEADER_RECORDS = 100
@@ -68,7 +68,8 @@ class ClaudeReader(SessionReader):
     def list_unknown_versions(self, parts: Sequence[FilePart]) -> Iterator[str]:
         """Yield those of the records in the tree, which each have their own after an upgrade."""
         for record in read_records(parts):
-            if record.keys() & {"uuid", "message"} and not _is_known(record):
+            is_copy = record.get("type") == "api-request-blob"  # It repeats the model's input.
+            if record.keys() & {"uuid", "message"} and not (is_copy or _is_known(record)):
                 yield get_text(record, "version")
 
     def read_entries(self, parts: Sequence[FilePart]) -> Iterator[ConversationEntry]:
