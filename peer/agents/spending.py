@@ -12,8 +12,9 @@ An agent's tasks then move from its host's figures to its own.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
+from functools import cache
 from typing import NamedTuple
 
 from peer.bus.delivery import spending
@@ -58,17 +59,21 @@ def sum_usage(entries: Sequence[Usage]) -> Row:
 
 def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
     """Return the usage since a time of each member, and of other workers for the user."""
-    classifier = build_classifier(peer)
     members = _read_members(peer, since_ms)
+
+    @cache
+    def find_payer(reporter: str, name: str) -> str:
+        agent = members.get(peer.full_address(name or reporter), members[reporter])
+        is_own = build_classifier(peer).belongs_to_user_of(agent.address, reporter)
+        is_active = "removed" not in (agent.state, members[reporter].state)
+        return agent.address if is_own and is_active else reporter
+
     reporters = {address for address, member in members.items() if member.has_report}
     booked: dict[str, list[Usage]] = {address: [] for address in members}
     for member in members.values():
         for usage in member.entries:
             if not usage.worker:
-                agent = members.get(peer.full_address(usage.agent or member.address), member)
-                is_own = classifier.belongs_to_user_of(agent.address, member.address)
-                is_moved = is_own and "removed" not in (agent.state, member.state)
-                booked[agent.address if is_moved else member.address].append(usage)
+                booked[find_payer(member.address, usage.agent)].append(usage)
             elif usage.worker not in reporters and not is_pool_worker(usage.worker):
                 model = f"unknown, run by {peer.short_name(usage.worker)}"
                 booked.setdefault(usage.worker, []).append(usage._replace(model=model))
@@ -115,11 +120,12 @@ def _read_members(peer: LocalPeer, since_ms: int) -> dict[str, MemberUsage]:
     }
 
 
-def _select_since(entries: Iterable[Usage], since_ms: int, now_ms: int) -> list[Usage]:
+def _select_since(entries: Sequence[Usage], since_ms: int, now_ms: int) -> list[Usage]:
     """Return the periods that have a run since a time. A report cannot split a period."""
-    dated = [(get_period_start(usage.at_ms, now_ms), usage) for usage in entries]
-    starts = {start_ms for start_ms, usage in dated if usage.at_ms >= since_ms}
-    return [usage for start_ms, usage in dated if start_ms in starts]
+    start_ms = get_period_start(since_ms, now_ms)
+    later = [get_period_start(usage.at_ms, now_ms) for usage in entries if usage.at_ms >= since_ms]
+    first_ms = start_ms if start_ms in later else since_ms
+    return [usage for usage in entries if usage.at_ms >= first_ms]
 
 
 def _read_local_peers(peer: LocalPeer, since_ms: int) -> Iterator[tuple[str, list[Usage]]]:

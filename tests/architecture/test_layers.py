@@ -323,7 +323,6 @@ ALLOWED_GLOBAL_STATE = {
     "peer/home/caller.py": {"_turn_paths"},  # Each thread has its own entry, while it runs a tool.
     "peer/engines/api/__main__.py": {"open_tool_process"},  # It is local to one job.
     "peer/interfaces/operation.py": {"_has_literal", "_operations"},
-    "peer/bus/delivery/spending.py": {"_build_group", "_pack"},
     "peer/coding/tasks/lifecycle/leases.py": {"_decode_capacity"},
     "peer/extensions/search/embedding/__init__.py": {"load_embedder", "load_model"},
     "peer/extensions/search/embedding/model.py": {"_build_gelu_table"},

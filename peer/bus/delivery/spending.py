@@ -12,7 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import lru_cache
+from functools import cache
+from typing import Any
 
 from peer.bus.delivery.hooks import may_disclose
 from peer.bus.delivery.pool_heartbeats import derive_wrapped_key, unwrap_key
@@ -23,7 +24,7 @@ from peer.home.storage.usage import REPORTED_DAYS, Usage, UsageStore, get_period
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import WORK_TITLES_KIND, evaluate_policy
 from peer.trust.policy import build_classifier
-from soma_protocol import DAY_MS, canonical, limits, wire
+from soma_protocol import DAY_MS, HOUR_MS, canonical, limits, wire
 from soma_protocol.cache import memoized
 from soma_protocol.encrypted_fields import (
     PADDING_BYTES,
@@ -52,7 +53,19 @@ def build_own_report(peer: LocalPeer, free_bytes: int) -> Spending | None:
         peer: The local peer.
         free_bytes: The room for the report in the heartbeat.
     """
-    peer.home[UsageStore].keep_totals(peer.clock.wall_ms())
+    now_ms, store = peer.clock.wall_ms(), peer.home[UsageStore]
+    room = min(free_bytes, 3 * MAX_SPENDING_BYTES)
+    stamp = *store.get_stamp(now_ms), now_ms // HOUR_MS, room, may_disclose(peer, "usage names")
+    reports = peer.home.documents.get_derived(f"spending:{peer.signer.key}", dict[object, Any])
+    if stamp not in reports:
+        store.keep_totals(now_ms)
+        reports.clear()
+        reports[stamp] = _build_report(peer, room)
+    report: Spending | None = reports[stamp]
+    return report
+
+
+def _build_report(peer: LocalPeer, free_bytes: int) -> Spending | None:
     public = _group_totals(peer, is_public=True)
     report = _pack(public, min(free_bytes, MAX_SPENDING_BYTES))
     readers = [member.name for member in build_classifier(peer).list_copy_holders()]
@@ -81,19 +94,18 @@ def _group_totals(peer: LocalPeer, *, is_public: bool) -> _Totals:
         return ()
     verdict = evaluate_policy(peer, WORK_TITLES_KIND, ALL).verdict
     may_name = verdict == "allowed" and may_disclose(peer, "usage names")
-    grouped = []
+    grouped, build_group = [], cache(_build_group)
     for usage in totals:
         # Any other user's worker is listed, because its report does not say who it ran for.
         if usage.worker and (is_public or build_classifier(peer).has_same_user(usage.worker)):
             continue
         is_local = not usage.submitter or cluster_of(usage.submitter) == peer.identity.cluster
         is_named = not is_public or (may_name and is_local and not usage.is_private)
-        group = _build_group(Usage(0, 0, 0, 0, 0, *usage[5:]), is_named=is_named)
+        group = build_group(Usage(0, 0, 0, 0, 0, *usage[5:]), is_named=is_named)
         grouped.append((get_period_start(usage.at_ms, now_ms), group, usage))
     return tuple(grouped)
 
 
-@lru_cache(maxsize=limits.spending_entries_max)
 def _build_group(usage: Usage, *, is_named: bool) -> SpendingGroup:
     """Return the names of some usage, or only those that may always be disclosed (SPEND-2)."""
     group = SpendingGroup(model=_clean_name(usage.model), agent=usage.agent or None)
@@ -124,7 +136,6 @@ def _add_up(members: Sequence[Usage]) -> Usage:
     )
 
 
-@lru_cache(maxsize=32)
 def _pack(totals: _Totals, max_bytes: int) -> Spending | None:
     """Return the most detailed report that fits, or None."""
     group_count = limits.spending_groups_max

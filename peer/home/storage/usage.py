@@ -207,7 +207,7 @@ class UsageStore(Store):
     def keep_totals(self, now_ms: int) -> None:
         """Store the totals of the reported days, so that reading them needs no run."""
         if self._load_totals(now_ms) is None:
-            stamp = self._get_stamp(now_ms)  # This comes first, since a run may end meanwhile.
+            stamp = self.get_stamp(now_ms)  # This comes first, since a run may end meanwhile.
             start_ms = get_period_start(now_ms - REPORTED_DAYS * DAY_MS, now_ms)
             if rows := self._read_totals(start_ms, now_ms):
                 with self._db.atomic():
@@ -217,9 +217,10 @@ class UsageStore(Store):
     def _load_totals(self, now_ms: int) -> list[Row] | None:
         stored = self._db.read_one(_SELECT_VALUE, state_keys.RUN_TOTALS.name)
         stamp, rows = json.loads(stored[0]) if stored else (None, None)
-        return rows if stamp == self._get_stamp(now_ms) else None
+        return rows if stamp == self.get_stamp(now_ms) else None
 
-    def _get_stamp(self, now_ms: int) -> list[int]:
+    def get_stamp(self, now_ms: int) -> list[int]:
+        """Return a value that changes whenever the totals may have changed."""
         return [self._db.read_int(_SELECT_VALUE, state_keys.RUN_REVISION.name), now_ms // DAY_MS]
 
     def _read_totals(self, start_ms: int, now_ms: int) -> list[Row]:

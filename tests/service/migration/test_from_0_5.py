@@ -14,6 +14,7 @@ from tests.support.releases.machines import (
     check_kills,
     check_schemas,
     check_steward_backup,
+    check_totals,
     list_actions,
     list_texts,
     query,
@@ -139,3 +140,9 @@ def test_kill_at_each_step_gives_the_same_files(
 ) -> None:
     """FORMAT-2. This step reads the databases of a machine and of its agents in both directions."""
     check_kills(machines.server, monkeypatch, 1)
+
+
+@pytest.mark.extensions("coding")
+def test_all_totals_are_kept(machines: Machines) -> None:
+    """FORMAT-2."""
+    check_totals(machines, "task list --all")

@@ -29,6 +29,7 @@ from tests.support.releases.machines import (
     check_kills,
     check_schemas,
     check_steward_backup,
+    check_totals,
     count_calls,
     find_approval,
     list_actions,
@@ -474,3 +475,9 @@ def test_phone_hears_that_a_refused_migration_has_stopped_the_job(machines: Mach
     settle(machines.laptop)
     assert "Work has stopped" in machines.telegram.texts[0]
     assert sum("Work has resumed" in text for text in machines.telegram.texts) == 1
+
+
+@pytest.mark.extensions("coding")
+def test_all_totals_are_kept(machines: Machines) -> None:
+    """FORMAT-2."""
+    check_totals(machines, "task list --all")

@@ -11,6 +11,7 @@ from tests.support.releases.machines import (
     Machines,
     check_schemas,
     check_steward_backup,
+    check_totals,
     count_calls,
     find_approval,
     list_texts,
@@ -87,3 +88,8 @@ def test_machines_of_both_versions_share_approvals_and_copies(machines: Machines
 def test_stewards_backup_signs_on_a_new_machine(machines: Machines) -> None:
     """FORMAT-2."""
     check_steward_backup(machines)
+
+
+def test_all_totals_are_kept(machines: Machines) -> None:
+    """FORMAT-2."""
+    check_totals(machines, "request list --all", "agent log clerk")

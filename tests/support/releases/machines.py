@@ -11,7 +11,7 @@ import sqlite3
 import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from multiprocessing import get_context
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -159,6 +159,40 @@ def check_schemas(cli: PeerCli) -> None:
     for path in cli.home.rglob("home.db"):
         if not path.parent.name.startswith("backup-"):
             assert normalize(query(path.parent, sql)) == schema
+
+
+def check_totals(machines: Machines, *commands: str) -> None:
+    """Give each turn and task some usage, and compare all costs before and after the migration.
+
+    Args:
+        machines: The machines, which have not been migrated yet.
+        commands: Further commands of the release whose JSON is a list with `id` and `cost`.
+    """
+    usage = "tokens = tokens + 10 * rowid, micro_usd = micro_usd + rowid % 3 * 70001"
+    for path in machines.server.base.parent.rglob("peers/*/home.db"):
+        for table, changes in (
+            ("turn", f"{usage}, engine = 'api small'"),
+            ("turn", "charge = rowid % 2 * 500"),
+            ("agent_run", usage),
+        ):
+            with suppress(sqlite3.OperationalError):  # The release has no such table or column.
+                query(path.parent, f"UPDATE {table} SET {changes}")
+
+    def read_totals(cli: PeerCli) -> dict[str, Any]:
+        summary = cli("status", "spend", "--json").json
+        rows = [summary | {"model": "all"}, *summary["groups"]]
+        totals = {"model": {row["model"]: (row["tokens"], row["cost"]) for row in rows}}
+        totals["unknown"] = summary.get("unpriced_runs")
+        for command in commands:
+            rows = cli(*command.split(), "--json").json
+            totals[command] = {row["id"]: row["cost"] for row in rows if row["cost"]}
+        return totals
+
+    before = [read_totals(cli) for cli in (machines.old_laptop, machines.old_server)]
+    assert any(totals["model"]["all"][1] for totals in before)
+    for old, cli in zip(before, (machines.laptop, machines.server), strict=True):
+        new = read_totals(cli)
+        assert new == old | ({"unknown": new["unknown"]} if old["unknown"] is None else {})
 
 
 def _migrate_until_killed(home: str, last_step: int) -> None:
