@@ -34,6 +34,7 @@
     repair      Repair a machine together with its agents.
     teams       Check a directory of agents that are added together.
     status      An agent's state and its past turns, for its owner.
+    spending    The usage of all members, booked to their agents.
     requests    The requests of all the owner's machines, their traces, and orders about them.
     oversight   The goals and the notes that a machine sends to the lead.
     moving      Continue an agent from its copy on another machine.

@@ -1,1 +1,1 @@
-"""Stores for tasks: the queue, its history, merge queues, spending and transfers."""
+"""Stores for tasks: the queue, its history, merge queues and transfers."""

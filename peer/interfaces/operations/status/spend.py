@@ -34,11 +34,10 @@ def spending(
 ) -> Result[Row]:
     """Show the team's token usage and cost.
 
-    The cost is the price of the tokens, even if a subscription covers it.
-
-    Note: An agent's turns and tasks count for it, and any other task for the peer that ran it. The
-    cost is unknown if the engine reports none, and the model has no price. Usage is dated by the
-    hour, and after two days by the day.
+    Note: The cost is the price of the tokens, even if a subscription covers it. It is unknown if
+    the engine reports none, and the model has no price. An agent's turns and tasks count for it,
+    and any other task for the peer that ran it. Usage is dated by the hour, and after two days by
+    the day.
 
     Args:
         by: Group the usage by this.
