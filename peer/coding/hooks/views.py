@@ -30,7 +30,7 @@ def _has_tasks(peer: LocalPeer) -> bool:
     """Return whether a home has a task, its own or as a standby, or the usage of a deleted one."""
     return any(
         peer.home.db.read_cached(f"SELECT 1 FROM {table} LIMIT 1")
-        for table in ("task", "task_standby", "run WHERE turn_id = 0")
+        for table in ("task", "task_standby", "run WHERE turn_id = 0 AND is_own")
     )
 
 
