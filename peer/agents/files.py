@@ -91,6 +91,23 @@ def save_to_inputs(agent: LocalPeer, message: StoredMessage) -> list[str]:
     return [os.path.join(folder, name) for name in sorted(os.listdir(folder))]
 
 
+def save_files_to_inputs(
+    agent: LocalPeer, name: str, files: Sequence[AttachmentSource]
+) -> list[str]:
+    """Put files into a folder that the calling turn can read, and return their paths."""
+    inputs = _locate_inputs(agent) if files else None
+    if inputs is None:
+        return []
+    folder = os.path.join(inputs, name)
+    delete_tree(folder)
+    os.makedirs(folder)
+    paths = [os.path.join(folder, os.path.basename(file.name)) for file in files]
+    for file, path in zip(files, paths, strict=True):
+        with open(path, "xb") as copy:
+            copy.writelines(file.read())
+    return paths
+
+
 def _locate_inputs(peer: LocalPeer) -> str | None:
     """Return the directory with the attachments of the calling turn, or None if it has none."""
     turn = find_calling_turn(peer)

@@ -176,5 +176,8 @@ Id = Annotated[str, Param(metavar="ID", parse=parse_id)]
 Text = Annotated[str, Param(metavar="TEXT", parse=validate_text, is_text=True)]
 Line = Annotated[str, Param(metavar="TEXT", parse=parse_line, is_text=True)]
 Reason = Annotated[str, Param(metavar="TEXT", is_text=True)]
+# The ID of the chat message that asks for a change. A task's coordinator applies it only once.
+ChatMessage = Annotated[str, Param(is_hidden=True)]
+Attempt = Annotated[int | None, Param(is_hidden=True)]  # The one of a task that a page has shown.
 Files = Annotated[Sequence[str], Param(metavar="FILE", is_path=True)]  # See `open_files`.
 Topics = Annotated[Iterable[str], Param("--topic", "T")]

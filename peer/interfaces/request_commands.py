@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
+from typing import Any
 
 from click import unstyle
 
@@ -19,7 +20,9 @@ from peer.home.local_peer import LocalPeer
 from peer.home.sanitize import sanitize_text
 from peer.home.text import format_count, format_duration, format_known_cost, one_line
 from peer.interfaces.formatting.output import ID_CHARS
+from peer.interfaces.operation import Operation, Result
 from peer.interfaces.operations.request import cancel_request, retry_request
+from peer.interfaces.orders import find_work, reply_to_task
 from peer.interfaces.views.requests import (
     GoalGroup,
     RequestNode,
@@ -34,11 +37,17 @@ MAX_REQUESTS = 20
 MAX_REQUESTS_PER_GOAL = 5
 _MAX_WAITS = 3
 _MAX_LINE_CHARS = 160
-_ORDERS = {"cancel": cancel_request, "retry": retry_request}
+_ORDERS: dict[str, Operation[LocalPeer, ..., Any]] = {
+    "cancel": cancel_request,
+    "retry": retry_request,
+}
 
 
 def run_requests_command(
-    host: LocalPeer, arguments: str, before_order: Callable[[], None] = lambda: None
+    host: LocalPeer,
+    arguments: str,
+    before_order: Callable[[], None] = lambda: None,
+    chat_message: str = "",
 ) -> str:
     """Run `/requests`, and return the reply as plain text.
 
@@ -46,6 +55,7 @@ def run_requests_command(
         host: The user's peer on this machine.
         arguments: The text after the command; see `ARGUMENTS`.
         before_order: Called before a request is cancelled or retried.
+        chat_message: The ID of the message, if a bot has received it.
 
     Raises:
         SomaError: The arguments are invalid, or the order is refused.
@@ -53,13 +63,28 @@ def run_requests_command(
     match arguments.lower().split():
         case [verb, request_id] if verb in _ORDERS:
             before_order()
-            result = _ORDERS[verb].run(host, {"id": request_id.lstrip("#")})
-            return unstyle("\n".join([*result.lines, *result.list_problems()]))
+            fields = {"id": request_id.lstrip("#"), "chat_message": chat_message}
+            return _format_result(_ORDERS[verb].run(host, fields))
         case [] | ["goals"] as words:
             return _format_board(host, "", is_by_goal=bool(words))
         case [name] if name in list_own_agents(host):
             return _format_board(host, name, is_by_goal=False)
     raise UsageError(f"send /requests {ARGUMENTS}")
+
+
+def _format_result(result: Result[Any]) -> str:
+    return unstyle("\n".join([*result.lines, *result.list_problems()]))
+
+
+def reply_if_task(
+    host: LocalPeer, prefix: str, text: str, *, has_files: bool, chat_message: str = ""
+) -> str:
+    """Answer or steer the task with an ID and return the outcome, or "" for any other ID."""
+    row = find_work(host, prefix)
+    if row is None or row.kind == "request":
+        return ""
+    options = {"chat_message": chat_message} if chat_message else None
+    return _format_result(reply_to_task(host, row, text, has_files=has_files, options=options))
 
 
 def find_joinable_request(host: LocalPeer, prefix: str) -> RequestSummary:

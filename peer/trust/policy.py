@@ -44,6 +44,7 @@ from peer.home.agent_facts import (
     list_rights,
     load_bindings,
 )
+from peer.home.caller import TURN_PROGRAM
 from peer.home.effective_documents import find_kept_until
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
@@ -626,6 +627,12 @@ def is_from_owner(peer: LocalPeer, message: StoredMessage) -> bool:
     """Return whether the local peer's user has written a received message in person."""
     is_personal = not (message.auto or message.agent or message.from_person)
     return is_personal and classify(peer, message.author, message.key) in OWNERS
+
+
+def is_from_own_machine(peer: LocalPeer, message: StoredMessage) -> bool:
+    """Return whether the user, or a coding session of the user, has written a received message."""
+    is_direct = not (message.auto or message.from_person or message.agent == TURN_PROGRAM)
+    return is_direct and classify(peer, message.author, message.key) in OWNERS
 
 
 def is_from_guest(peer: LocalPeer, message: StoredMessage) -> bool:

@@ -8,6 +8,7 @@ listings    The listings through which machines show each other their tasks.
 board       The requests of those agents, and the tasks of all machines.
 tree        The trace of one of them.
 signals     Receive the listings, signals and orders about assignments.
-orders      Cancel, retry or add to a request.
+orders      Give an order about a request or a task.
+relay       Carry orders and questions to the machine that holds a task.
 submission  Send one to a squad, as an offer or after another, and claim an offer.
 """

@@ -8,12 +8,13 @@ the core carries its listings, reads and orders between machines.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from peer.agents.request_summaries import KindName, Need, RequestSummary, Wait, format_time
 from peer.agents.turns.states import RequestState
 from peer.home.local_peer import LocalPeer
+from soma_protocol.messages import Control, ControlAction, ControlResult
 
 if TYPE_CHECKING:
     from peer.bus.mail.attachments import AttachmentSource
@@ -78,6 +79,37 @@ class WorkResult(NamedTuple):
     is_final: bool = False
 
 
+class Reading(NamedTuple):
+    """The untrusted output of `show`, `log` or `diff`, as text and as JSON.
+
+    An agent also gets the `files` of its own work.
+    """
+
+    lines: Sequence[str]
+    document: dict[str, Any]
+    warnings: Sequence[str] = ()
+    files: Sequence[AttachmentSource] = ()
+
+
+class Order(NamedTuple):
+    """An order about a request or a task.
+
+    Attributes:
+        request: The work as it was before.
+        result: Its holder's reply, or None until that has come.
+        message_id: The id of the `control`, or "" if none was needed.
+        recipient: The name of the peer that has got it.
+        later_ids: An agent's steps that have waited for the request, and are cancelled with it.
+    """
+
+    request: RequestSummary
+    action: ControlAction
+    result: ControlResult | None
+    message_id: str = ""
+    recipient: str = ""
+    later_ids: tuple[str, ...] = ()
+
+
 class WorkKind:
     """One kind of work. The argument `viewer` is the user's peer on this machine, or an agent."""
 
@@ -87,14 +119,23 @@ class WorkKind:
         """Return the selected work that the viewer may see, in any order."""
         raise NotImplementedError
 
-    def read(self, viewer: LocalPeer, id: str, part: str) -> object:
-        """Return the `show`, `log`, `diff` or `result` of the work with a full id."""
+    def read(self, viewer: LocalPeer, id: str, part: str, options: Mapping[str, Any]) -> Reading:
+        """Return the `show`, `log` or `diff` of the work with a full id, given their options."""
         raise NotImplementedError
 
-    def read_result(self, machine: LocalPeer, id: str) -> WorkResult | None:
-        """Return the end of the work with a full id, or None if the machine itself lacks it."""
-        return None
+    def order(
+        self,
+        viewer: LocalPeer,
+        row: RequestSummary,
+        order: Control,
+        in_transaction: Callable[[], None] = lambda: None,
+    ) -> Order:
+        """Give the order `cancel`, `retry`, `tell`, `answer` or `reject`, or raise `SomaError`.
 
-    def order(self, viewer: LocalPeer, id: str, action: str, text: str = "") -> object:
-        """Apply `cancel`, `retry`, `tell`, `answer` or `reject` to the work with a full id."""
+        The work of a machine, unlike that of an agent, calls `in_transaction` with its change.
+        """
+        raise NotImplementedError
+
+    def confirm(self, viewer: LocalPeer, id: str, action: str) -> ControlResult | None:
+        """Return the outcome of an order that has returned none, or None while it is pending."""
         raise NotImplementedError

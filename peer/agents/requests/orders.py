@@ -1,21 +1,23 @@
-"""Cancel, retry or add to a request, on whichever machine its agent runs (REQUEST-7, REQUEST-9).
+"""Give an order about a request or a task, on whichever machine it is held (REQUEST-7, REQUEST-9).
 
 The user's order changes a local agent's database at once, so it needs no shared folder. Any other
-order is a `control` message, which `peer.agents.runner.control` obeys.
+order about a request is a `control` message, which `peer.agents.runner.control` obeys. One about
+another machine's task goes through `peer.agents.requests.relay`.
 """
 
 from __future__ import annotations
 
-import json
 from collections.abc import Sequence
 from contextlib import closing, suppress
-from typing import Literal, NamedTuple
+from typing import Any
 
 from peer.agents.assignments.answers import list_received_answer
 from peer.agents.assignments.steps import control_assignment, withdraw
 from peer.agents.journal.replay import find_calling_turn
 from peer.agents.request_summaries import RequestSummary
-from peer.agents.requests.board import find_holder, find_request
+from peer.agents.requests import relay
+from peer.agents.requests.board import RequestKind, find_holder, find_request, list_kinds
+from peer.agents.requests.kinds import Order
 from peer.agents.requests.records import list_own_agents
 from peer.agents.requests.signals import follow_assignments
 from peer.agents.runner.control import control_request
@@ -27,6 +29,7 @@ from peer.agents.turns.store import Request, TurnStore
 from peer.bus.mail.assignments import AssignmentStore
 from peer.bus.mail.attachments import AttachmentSource
 from peer.bus.mail.cancel import cancel_message
+from peer.bus.mail.replies import send_reply
 from peer.bus.mail.send import Sent, send_items
 from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import is_agent_home
@@ -35,43 +38,66 @@ from peer.home.validation import validate_text
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import list_own_machines
 from soma_protocol.errors import HumanNeededError, UsageError
-from soma_protocol.messages import Control, ControlResult, Question
+from soma_protocol.messages import Control, ControlAction, ControlResult, Question
 from soma_protocol.page import ALL
 
-OrderAction = Literal["cancel", "retry"]
 
-
-class Order(NamedTuple):
-    """An order about a request.
-
-    Attributes:
-        request: The request as it was before.
-        result: Its agent's reply, or None until that has come.
-        message_id: The id of the `control`, or "" if none was needed.
-        later_ids: An agent's steps that have waited for the request, and are cancelled with it.
-    """
-
-    request: RequestSummary
-    action: OrderAction
-    result: ControlResult | None
-    message_id: str = ""
-    later_ids: tuple[str, ...] = ()
-
-
-def give_order(viewer: LocalPeer, prefix: str, action: OrderAction) -> Order:
-    """Order a request's cancellation or retry, without waiting for another machine.
+def give_order(
+    viewer: LocalPeer,
+    prefix: str,
+    action: ControlAction,
+    text: str = "",
+    *,
+    attempt: int | None = None,
+    options: dict[str, Any] | None = None,
+) -> Order:
+    """Give an order about some work on the board, without waiting for another machine.
 
     Args:
         viewer: The user's peer, or an agent.
-        prefix: The start of the request's id.
-        action: `cancel` or `retry`.
+        prefix: The start of the work's id.
+        action: `cancel`, `retry`, `tell`, `answer` or `reject`.
+        text: The note, answer, feedback or reason.
+        attempt: The attempt whose question or result the caller has seen. By default, the board's.
+        options: Those of the `Control`.
 
     Raises:
-        NotFoundError: The viewer can see no such request.
-        UsageError: The prefix is ambiguous, or the request is the one that the caller serves.
-        HumanNeededError: The caller is an agent, and another peer has asked for the request.
+        NotFoundError: The viewer can see no such work.
+        UsageError: The order does not apply, or the request is the one that the caller serves.
+        HumanNeededError: The caller is an agent, and another peer has asked for the work.
     """
-    request = find_request(viewer, prefix)
+    row = find_request(viewer, prefix)
+    has_outcome = row.state == "failed" or row.needs in ("review", "merge")
+    if attempt is None and action != "tell" and (action != "cancel" or has_outcome):
+        attempt = row.attempt
+    order = Control(action=action, request=row.id, text=text, attempt=attempt, options=options)
+    if machine := relay.choose_machine(viewer, row, order.action):
+        return Order(row, order.action, None, relay.send_control(viewer, machine, order), machine)
+    if row.kind != RequestKind.kind and (turn := find_calling_turn(viewer)):
+        check_may_end(viewer, turn, row.parent or "", f"{row.kind} {row.id[:8]}")
+    return list_kinds()[row.kind].order(viewer, row, order)
+
+
+def order_request(viewer: LocalPeer, request: RequestSummary, order: Control) -> Order:
+    """Do the work of `give_order` for a request. An order with a text is a reply to it."""
+    if order.action in ("cancel", "retry"):
+        return _control_request(viewer, request, order.action)
+    if "chat_message" in (order.options or {}):  # Only a draft is never sent twice.
+        raise UsageError(f"{request.id[:8]} is a request", f"send /reply {request.id[:8]} TEXT")
+    if request.state == "cancelled" or request.is_cancelling:
+        raise UsageError(f"request {request.id[:8]} is cancelled", "send a new one")
+    asked = [wait.id for wait in request.waiting_for if wait.kind == order.action]
+    if message := next(
+        filter(None, (find_message(viewer, id) for id in [*asked, request.id])), None
+    ):
+        sent = send_reply(viewer, message.id, order.text)
+    else:
+        sent = add_to_request(viewer, request.id, order.text)
+    text = f"your reply to request {request.id[:8]} is {sent.state}"
+    return Order(request, order.action, ControlResult(is_applied=True, text=text))
+
+
+def _control_request(viewer: LocalPeer, request: RequestSummary, action: ControlAction) -> Order:
     later_ids: tuple[str, ...] = ()
     if is_agent_home(viewer.home):
         if action == "cancel" and request.state != "done":
@@ -102,7 +128,7 @@ def _list_later_steps(agent: LocalPeer, request_id: str) -> tuple[str, ...]:
     return tuple(ids[1:])
 
 
-def _route_order(viewer: LocalPeer, request: RequestSummary, action: OrderAction) -> Order:
+def _route_order(viewer: LocalPeer, request: RequestSummary, action: ControlAction) -> Order:
     if holder := find_holder(viewer, request):
         return _give_holders_order(viewer, request, action, holder)
     message = find_message(viewer, request.id)
@@ -139,7 +165,7 @@ def _remember_repair(agent: LocalPeer, request_id: str) -> None:
         record_cancelled_step(agent, turn.request_id, parent.id)
 
 
-def _check_child(agent: LocalPeer, request_id: str, action: OrderAction) -> None:
+def _check_child(agent: LocalPeer, request_id: str, action: ControlAction) -> None:
     """Keep a turn for a teammate or an outsider from controlling the children of other work."""
     store, turn = agent.home[TurnStore], find_calling_turn(agent)
     served = store.find_request(turn.request_id) if turn else None
@@ -156,17 +182,19 @@ def _check_child(agent: LocalPeer, request_id: str, action: OrderAction) -> None
         )
 
 
-def _send_order(viewer: LocalPeer, request: RequestSummary, action: OrderAction, to: str) -> Order:
+def _send_order(
+    viewer: LocalPeer, request: RequestSummary, action: ControlAction, to: str
+) -> Order:
     body = Control(action=action, request=request.id)
     depth = int(is_agent_home(viewer.home))  # An agent's order is automatic, and in no journal.
     sent = send_items(
         viewer, [to], [body], thread=request.id, priority=1, depth=depth, is_interim=False
     )
-    return Order(request, action, None, sent.ids[0])
+    return Order(request, action, None, sent.ids[0], viewer.short_name(to))
 
 
 def _give_holders_order(
-    viewer: LocalPeer, request: RequestSummary, action: OrderAction, holder: str
+    viewer: LocalPeer, request: RequestSummary, action: ControlAction, holder: str
 ) -> Order:
     """Give an order to the requester with a full address, because no agent has the request."""
     if holder == viewer.address:
@@ -178,7 +206,7 @@ def _give_holders_order(
     return _send_order(viewer, request, action, holder)
 
 
-def _give_agents_order(agent: LocalPeer, request: RequestSummary, action: OrderAction) -> Order:
+def _give_agents_order(agent: LocalPeer, request: RequestSummary, action: ControlAction) -> Order:
     """Let an agent control what it has started, and its own work for its turn's requester."""
     store = agent.home[TurnStore]
     turn = find_calling_turn(agent)
@@ -216,12 +244,15 @@ def _ask_again(agent: LocalPeer, request: RequestSummary) -> Order:
 
 def update_order(viewer: LocalPeer, order: Order) -> Order:
     """Return an order with its result, if that has been received."""
-    for sent in viewer.home[TurnStore].list_orders(order.request.id) if order.message_id else ():
-        if sent.id == order.message_id and sent.result:
-            fields = json.loads(sent.result)
-            result = ControlResult(is_applied=fields["is_applied"], text=fields["text"])
-            return order._replace(result=result)
-    return order
+    row = order.request
+    if order.message_id:
+        exchanges = relay.list_exchanges(viewer, row.id)
+        result = next(
+            (each.result for each in exchanges if each.message.id == order.message_id), None
+        )
+    else:
+        result = order.result or list_kinds()[row.kind].confirm(viewer, row.id, order.action)
+    return order._replace(result=result)
 
 
 def check_may_join(host: LocalPeer, request: RequestSummary) -> None:

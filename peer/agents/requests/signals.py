@@ -10,7 +10,7 @@ from peer.agents.assignments.steps import (
     confirm_claim,
     control_assignment,
 )
-from peer.agents.requests import results
+from peer.agents.requests import relay, results
 from peer.agents.requests.listings import store_task_listing
 from peer.agents.runner.control import receive_control
 from peer.agents.turns.causes import collect_causes
@@ -64,11 +64,13 @@ def _is_muted_requesters_watch(peer: LocalPeer, message: StoredMessage, body: ob
 
 
 def receive_order(peer: LocalPeer, item: Item, audience: str) -> str | None:
-    """Apply a `control` like `receive_control`, but also one about the peer's own assignment."""
+    """Apply a `control` like `receive_control`, or one about the peer's assignment or task."""
     assert isinstance(item.body, Control)
     assignment = peer.home[AssignmentStore].find(item.body.request or "")
     if assignment is None or assignment.requester != peer.address:
-        return receive_control(peer, item, audience) if is_agent_home(peer.home) else None
+        if is_agent_home(peer.home):
+            return receive_control(peer, item, audience)
+        return relay.receive_control(peer, item) if audience == peer.address else None
     order, action = peer.home.messages.get(item.id), item.body.action
     is_by_owner = item.head.is_by_user and is_from_owner(peer, order)
     if not (is_by_owner and audience == peer.address and action in ("cancel", "retry")):

@@ -2,10 +2,22 @@
 
 from __future__ import annotations
 
-from peer.agents.requests.kinds import Board, Selection, WorkKind, WorkResult
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from peer.agents.requests.kinds import (
+    Board,
+    Order,
+    Reading,
+    RequestSummary,
+    Selection,
+    WorkKind,
+    WorkResult,
+)
 from peer.agents.turns.store import TurnStore
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
+from soma_protocol.messages import Control, ControlResult
 
 
 class TaskKind(WorkKind):
@@ -24,6 +36,35 @@ class TaskKind(WorkKind):
         from peer.coding.tasks.views.harvest import read_result
 
         return read_result(machine, id)
+
+    def read(self, viewer: LocalPeer, id: str, part: str, options: Mapping[str, Any]) -> Reading:
+        from peer.coding.tasks.reading import read_task
+
+        return read_task(viewer, id, part, options)
+
+    def order(
+        self,
+        viewer: LocalPeer,
+        row: RequestSummary,
+        order: Control,
+        in_transaction: Callable[[], None] = lambda: None,
+    ) -> Order:
+        from peer.coding.tasks.orders import apply_order
+        from peer.coding.tasks.syncing import start_worker_for
+
+        if order.action == "cancel" and (row.state == "cancelled" or row.is_cancelling):
+            with viewer.home.transaction():  # The caller asks again for the confirmation.
+                in_transaction()
+        else:
+            apply_order(viewer, row.id, order, in_transaction)
+            if not (viewer.is_ticking or is_agent_home(viewer.home)):
+                start_worker_for(viewer, ())
+        return Order(row, order.action, None)
+
+    def confirm(self, viewer: LocalPeer, id: str, action: str) -> ControlResult | None:
+        from peer.coding.tasks.orders import confirm_order
+
+        return confirm_order(viewer, id, action)
 
 
 def _may_have_tasks(viewer: LocalPeer) -> bool:

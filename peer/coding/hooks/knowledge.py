@@ -90,13 +90,20 @@ class CodingKnowledgeHooks(KnowledgeHooks):
 
 def _list_searchable_tasks(peer: LocalPeer) -> list[Task]:
     """Return the ended tasks that the caller may read. An agent's own are stored on its host."""
+    from peer.agents.turns.store import TurnStore
     from peer.coding.tasks.policy.provenance import may_show_task
     from peer.coding.tasks.storage.store import TaskStore
 
     states: Final = ("done", "review", "failed")
     if is_agent_home(peer.home):
-        from peer.coding.tasks.turns.control import list_recallable_tasks
+        if not peer.home[TurnStore].has_history("task"):
+            return []
+        from peer.agents.peers import open_host
+        from peer.coding.tasks.turns.task_records import list_own_tasks
+        from peer.coding.tasks.turns.tasks import may_read_task
 
-        return [task for task in list_recallable_tasks(peer) if task.state in states]
+        with open_host(peer) as host:
+            own = [task for task in list_own_tasks(peer, host) if task.state in states]
+            return [task for task in own if may_read_task(peer, host, task)]
     tasks = peer.home[TaskStore].list_by_state(states)
     return [task for task in tasks if not peer.caller.is_agent or may_show_task(peer, task)]

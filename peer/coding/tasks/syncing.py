@@ -6,20 +6,24 @@ The functions import their dependencies lazily, because `peer status` loads this
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.tasks import SETTLED_STATES
 from peer.home.caller import Caller
 from peer.home.clock import sleep_ms
 from peer.home.storage import state_keys
-from soma_protocol.errors import SomaError, TimedOutError
+from peer.trust.policy import list_own_machines
+from soma_protocol.errors import NotFoundError, SomaError, TimedOutError, UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
+    from peer.agents.requests.kinds import RequestSummary
     from peer.coding.tasks.storage.rows import Task
     from peer.coding.tasks.views.models import TaskSummary
     from peer.home.local_peer import LocalPeer
+    from peer.interfaces.operation import Result
+    from soma_protocol.messages import ControlAction
 
 POLL_INTERVAL_MS = 250
 _RUNNING_TICK_WAIT_MS = 8_000
@@ -32,7 +36,7 @@ def sync_tasks(peer: LocalPeer) -> str | None:
     Returns:
         A warning if that has failed, otherwise None.
     """
-    if peer.folder is None or not peer.home[TaskStore].has_shared():
+    if peer.folder is None or peer.caller.is_relayed or not peer.home[TaskStore].has_shared():
         return None
     from peer.bus.mail.mailbox import poll_for_changes
 
@@ -83,7 +87,7 @@ def await_saved_work(peer: LocalPeer, task: Task, timeout_ms: int) -> str | None
     """
     from peer.coding.tasks.dispatch.launcher import start_worker
 
-    deadline_ms = peer.clock.monotonic_ms() + timeout_ms
+    deadline_ms = peer.clock.monotonic_ms() + (0 if peer.is_ticking else timeout_ms)
     warning = None
     if task.is_saving:
         start_worker(peer)
@@ -96,6 +100,54 @@ def await_saved_work(peer: LocalPeer, task: Task, timeout_ms: int) -> str | None
         warning = sync_tasks(peer)
         task = peer.home[TaskStore].get_by_row_id(task.row_id)
     return None
+
+
+def find_other_work(peer: LocalPeer, id: str, action: str) -> RequestSummary | None:
+    """Return the board's row for an ID, unless the caller acts on this machine's queue directly.
+
+    That is a request, a task on another machine of the user, or any task of a calling agent.
+
+    Raises:
+        NotFoundError: The ID is unknown.
+    """
+    missing = None
+    try:
+        task = peer.home[TaskStore].get(id)
+        is_enough = action in ("show", "log") or (task.is_coordinated_here and action != "reject")
+        if task.is_own or is_enough or peer.caller.is_relayed:
+            return None
+    except NotFoundError as error:
+        missing = error
+    from peer.interfaces.orders import find_work
+
+    row = find_work(peer, id)
+    if missing is None:
+        is_listed = row and row.version is not None and row.holder in list_own_machines(peer)
+        return row if is_listed else None
+    if row is None:
+        raise missing
+    return row
+
+
+def read_other_work(
+    peer: LocalPeer, id: str, part: ControlAction, **options: Any
+) -> Result[Any] | None:
+    """Return the output of `show`, `log` or `diff` if `find_other_work` has a row, or else None."""
+    if (row := find_other_work(peer, id, part)) is None:
+        return None
+    from peer.interfaces.operation import find_operation
+    from peer.interfaces.orders import read_work
+
+    if (row.kind, part) == ("request", "show") and (show := find_operation("request show")):
+        return show.run(peer, {"id": row.id})
+    return read_work(peer, row, part, **options)
+
+
+def refuse_other_machines(peer: LocalPeer, ids: Sequence[str], action: str = "reject") -> None:
+    """Raise `UsageError` that names the holder of a task, if `find_other_work` would go there."""
+    for row in filter(None, (find_other_work(peer, id.lower(), action) for id in ids)):
+        if row.kind == "task" and row.holder != peer.name:
+            raise UsageError(f"task {row.id[:8]} is held by {row.holder}", "run this there")
 
 
 def start_worker_for(peer: LocalPeer, tasks: Sequence[Task]) -> list[TaskSummary]:

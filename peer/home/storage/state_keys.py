@@ -238,6 +238,7 @@ ASSIGNMENT_INPUTS = TextKey("assignment_inputs")  # Their hash, as of the last a
 KNOWN_GOALS = TextKey("known_goals")  # The goals that are not new: `ID=DIGEST`, with spaces.
 GOAL_DOCUMENTS = TextKey("goal_documents")  # A hash of the documents and leads at that time.
 WATCHER = KeyFamily(TextKey, "watcher")  # The last signal, by a request's id and an address.
+RECEIVED_CONTROL = KeyFamily(TextKey, "received_control")  # By its id, until it is answered.
 
 # Owned by peer.agents.oversight and peer.agents.turns.repairs.
 LEAD_NOTE = TextKey("lead_note")  # As JSON, the last note's time and the troubles that it has told.

@@ -21,7 +21,12 @@ from peer.home.text import format_count, format_known_cost, one_line
 from peer.interfaces.chat import approvals, corrections, drafts, operation_commands, people, rules
 from peer.interfaces.conversation import control_agents, describe_sent
 from peer.interfaces.formatting.status import format_request_counts
-from peer.interfaces.request_commands import ARGUMENTS, find_joinable_request, run_requests_command
+from peer.interfaces.request_commands import (
+    ARGUMENTS,
+    find_joinable_request,
+    reply_if_task,
+    run_requests_command,
+)
 from peer.interfaces.views.action_items import list_action_items
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import UsageError
@@ -38,7 +43,7 @@ _OWN_COMMANDS = {
     "/stop": ("[AGENT]", "Cancel, and pause an agent whose next message waits."),
     "/pause": ("[AGENT]", "Pause the agents on all your machines, or one."),
     "/resume": ("[AGENT]", "Let them work again."),
-    "/reply": ("ID TEXT", "Reply to a message or a request."),
+    "/reply": ("ID TEXT", "Reply to a message, a request or a task."),
     "/help": ("", "List the commands."),
 }
 _ALIASES = {"/start": "/help", "/approvals": "/approve", "/deny": "/approve"}
@@ -139,6 +144,10 @@ def _write(chat: Chat, word: str, event: Event, outcome: Outcome) -> None:
         return
     message = find_message(peer, target)
     if message is None or message.is_local:
+        has_files = bool(event.files)
+        if reply := reply_if_task(peer, target, text, has_files=has_files, chat_message=event.id):
+            outcome.commit(format_reply(reply))
+            return
         request = find_joinable_request(peer, target)
         drafts.add_draft(chat, event, outcome, Reference(request.agent, request.id))
         return
@@ -166,7 +175,7 @@ def _run_command(chat: Chat, word: str, event: Event, outcome: Outcome) -> str:
     if word == "/status":
         return _format_status(chat)
     if word == "/requests":
-        return run_requests_command(chat.peer, event.text, mark_begun)
+        return run_requests_command(chat.peer, event.text, mark_begun, event.id)
     if word in ("/cancel", "/stop"):
         mark_begun()
     if word == "/stop":

@@ -16,6 +16,7 @@ from typing import Any, Literal
 from peer.agents.briefing.models import decode_briefing
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.files import save_to_inputs
+from peer.agents.requests.board import find_request
 from peer.agents.turn import Turn
 from peer.agents.turns.markers import NO_REPLY
 from peer.agents.turns.senders import list_unaccepting
@@ -27,14 +28,15 @@ from peer.home.agent_facts import exports_insights, load_turn_origin
 from peer.home.caller import get_turn_path
 from peer.home.text import format_insight_time, one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.home.validation import parse_duration_ms
+from peer.home.validation import parse_duration_ms, validate_text
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.operation_tools import format_tool_result, list_operation_handlers
 from peer.interfaces.mcp.runner import ToolHandler, check_range
-from peer.interfaces.operation import find_operation
+from peer.interfaces.operation import Result, find_operation
 from peer.interfaces.operations.knowledge.add import describe_earlier_insights, describe_matches
 from peer.interfaces.operations.message.reply import reply as reply_operation
+from peer.interfaces.parameters import parse_id
 from peer.knowledge.insights.curation.caveats import append_objections
 from peer.knowledge.questions.findings import is_searched_above
 from peer.trust.governance.authorization import get_authorization
@@ -215,12 +217,25 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
 
 
 def requests(
-    peer: Peer, action: Literal["list", "show", "cancel", "retry", "take"] = "list", id: str = ""
+    peer: Peer,
+    action: Literal["list", "show", "log", "diff", "tell", "cancel", "retry", "take"] = "list",
+    id: str = "",
+    text: str = "",
 ) -> Iterator[str]:
-    """List your open requests and routines, or act on a request.
+    """List your open requests, tasks and routines, or act on one that you have or have started.
 
-    They include those that you have started; `reply` to its id to add to one. take claims an offer.
+    show gives a task's result and files. tell adds `text`. take claims an offer.
     """
+    if action in ("log", "diff", "tell"):
+        from peer.interfaces import orders  # noqa: PLC0415 - most turns give no order
+
+        result: Result[Any]
+        if action == "tell":
+            result = orders.order_work(peer.local, parse_id(id), action, validate_text(text))
+        else:
+            result = orders.read_work(peer.local, find_request(peer.local, parse_id(id)), action)
+        yield from format_tool_result(result)
+        return
     names = [f"request {action}", *(["routine list"] if action == "list" else [])]
     for operation in map(find_operation, names):
         assert operation is not None

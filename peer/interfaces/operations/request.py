@@ -3,30 +3,31 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import closing, suppress
-from typing import Annotated
+from typing import Annotated, Any
 
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.request_summaries import RequestSummary, describe_wait
 from peer.agents.requests.board import find_request, load_board
 from peer.agents.requests.submission import Claim, take
-from peer.agents.status import open_local_agents
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
-from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_known_cost, format_minute
 from peer.home.untrusted import quote_untrusted
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import truncate_line, wrap_line
 from peer.interfaces.operation import Note, Result, operation
-from peer.interfaces.parameters import Id, Param
+from peer.interfaces.parameters import ChatMessage, Id, Param, parse_id
 from peer.interfaces.views.requests import group_by_goal
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, TimedOutError
+from soma_protocol.errors import (
+    HumanNeededError,
+    NotFoundError,
+    SomaError,
+    TimedOutError,
+    UsageError,
+)
 
-CONFIRMATION_TIMEOUT_MS = 8_000
-_POLL_INTERVAL_MS = 250
 _WIDTH = 80
 _MAX_DEPTH = 6  # Deeper children are not indented further.
 
@@ -72,56 +73,135 @@ def list_requests(
     examples=["peer request show k3va"],
 )
 def show_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
-    """Show a request, with what it waits for and what it has led to.
+    """Show a request or a task, with what it waits for and has led to.
 
-    Note: To add to it, or to correct it, use `peer message reply ID TEXT`.
+    Note: To add to it, to correct it or to answer it, use `peer message reply ID TEXT`.
     """
+    from peer.interfaces.orders import read_work
+
     warning = _prepare_view(peer)
     request = find_request(peer, id)
-    if is_agent_home(peer.home):
-        return Result(request, _quote_for_agent(peer, _format_details(request)))
-    from peer.agents.requests.tree import trace_request
-    from peer.interfaces.formatting.requests import format_request
+    try:
+        details = read_work(peer, request, "show")
+    except SomaError as error:
+        details = Result({}, [], [f"its details are missing: {error}"])
+    request = find_request(peer, request.id)  # News of it may have come with the details.
+    lines = [*_quote_for_agent(peer, _format_details(request))]
+    document = details.value | request.to_json()
+    if request.kind == "request" and not is_agent_home(peer.home):
+        from peer.agents.requests.tree import trace_request
+        from peer.interfaces.formatting.requests import format_request
 
-    trace = trace_request(peer, request.id)
-    lines = [*_format_details(request), *(["", *format_request(trace)] if trace else [])]
-    document = request.to_json() | {"trace": trace and trace.to_json()}
-    return Result(request, lines, [warning], json=document)
+        trace = trace_request(peer, request.id)
+        details = details._replace(lines=format_request(trace) if trace else [])
+        document["trace"] = trace and trace.to_json()
+    if more := [*details.lines]:
+        lines += ["", *more]
+    return Result(request, lines, [warning, *details.warnings], json=document)
 
 
 @operation(
     "request cancel",
     callers=("agent", "outsider", "form"),
-    examples=["peer request cancel k3vab2c7"],
+    examples=["peer request cancel k3vab2c7 m7qd", "peer request cancel --routine clerk/inbox"],
 )
-def cancel_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
-    """Cancel a request, with the requests and tasks that it has started.
+def cancel_request(
+    peer: LocalPeer,
+    id: Annotated[Sequence[str], Param(metavar="ID")] = (),
+    *,
+    routine: Annotated[str, Param(metavar="[AGENT/]NAME")] = "",
+    chat_message: ChatMessage = "",
+) -> Result[Any]:
+    """Cancel requests or tasks, with the work that they have started.
 
     Nothing is undone. If a machine does not confirm within seconds, the cancellation stays pending,
     and the exit code is 4.
 
-    Note: Its turn stops, and its approvals and reminders are withdrawn.
+    Note: A turn stops, and its approvals and reminders are withdrawn. Each ID gets a line, and a
+    bad one does not stop the others.
+
+    Args:
+        routine: All open and failed requests of this routine.
+
+    Returns:
+        For one ID, its row. Otherwise an object for each, with its `id`, any `error` and the
+        `outcome`: `cancelled`, `pending` or `refused`.
 
     Raises:
-        NotFoundError: The ID is unknown.
-        SomaError: The request is done.
+        NotFoundError: The only ID is unknown.
+        SomaError: Its request is done.
     """
-    return _give_order(peer, id, is_cancellation=True)
+    from peer.agents.requests.orders import give_order
+    from peer.interfaces.orders import await_orders, order_work
+
+    if bool(id) == bool(routine):
+        raise UsageError("give either IDs or --routine", "see `peer request list`")
+    _prepare_view(peer)
+    options = {"chat_message": chat_message} if chat_message else None
+    if len(id) == 1:
+        return order_work(peer, parse_id(id[0]), "cancel", options=options)
+    orders, errors = {}, dict[str, SomaError | None]()
+    prefixes = dict.fromkeys(id or _list_runs(peer, routine))
+    for prefix in prefixes:
+        try:
+            orders[prefix] = give_order(peer, parse_id(prefix), "cancel", options=options)
+        except SomaError as error:
+            errors[prefix] = error
+    results = dict(zip(orders, await_orders(peer, [*orders.values()]), strict=True))
+    errors |= {prefix: result.error for prefix, result in results.items()}
+    ids = {prefix: result.value.id for prefix, result in results.items()}
+    pending = {prefix for prefix, result in results.items() if result.value.state != "cancelled"}
+    return _report_cancellations(
+        [(ids.get(each, each), errors[each], each in pending) for each in prefixes]
+    )
+
+
+def _list_runs(peer: LocalPeer, routine: str) -> list[str]:
+    """Return the ids of the open and failed requests of the routine `[AGENT/]NAME`."""
+    agent, _, name = routine.rpartition("/")
+    runs = [each for each in load_board(peer, agent=agent).requests if each.routine == name != ""]
+    if not runs:
+        raise NotFoundError(f"{routine[:80]!r} has no open request", "see `peer request list`")
+    if len({each.agent for each in runs}) > 1:
+        raise UsageError("several agents have that routine", f"write {runs[0].agent}/{name}")
+    return [each.id for each in runs]
+
+
+def _report_cancellations(outcomes: Sequence[tuple[str, SomaError | None, bool]]) -> Result[Any]:
+    """Return the result for each id with its error, and whether it is still open."""
+    rows, lines = [], []
+    for id, error, is_open in outcomes:
+        is_refused = error and not isinstance(error, TimedOutError)
+        outcome = "refused" if is_refused else "pending" if is_open or error else "cancelled"
+        rows.append({"id": id, "outcome": outcome, "error": error and str(error)})
+        line = f"{id[: output.ID_CHARS]}  {outcome}" + (f": {error.problem}" if error else "")
+        lines.append(output.sanitize_line(line))
+    codes = [error.exit_code for _, error, _ in outcomes if error]
+    failure = SomaError(f"{len(codes)} of {len(rows)} are not cancelled", "see each one's line")
+    # A refusal comes first, because 4 says that nothing more needs doing.
+    failure.exit_code = min(codes, key=TimedOutError.exit_code.__eq__, default=0)
+    return Result(rows, lines, error=failure if codes else None)
 
 
 @operation(
     "request retry", callers=("agent", "outsider", "form"), examples=["peer request retry k3vab2c7"]
 )
-def retry_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
-    """Queue a failed or unanswered request again.
+def retry_request(
+    peer: LocalPeer, id: Id, *, chat_message: ChatMessage = ""
+) -> Result[RequestSummary]:
+    """Queue a failed or unanswered request, or a task, again.
 
-    Its earlier changes are not repeated.
+    A request's earlier changes are not repeated.
 
     Raises:
         NotFoundError: The ID is unknown.
         SomaError: The request has not failed.
     """
-    return _give_order(peer, id, is_cancellation=False)
+    from peer.interfaces.orders import order_work
+
+    _prepare_view(peer)
+    options = {"chat_message": chat_message} if chat_message else None
+    return order_work(peer, id, "retry", options=options)
 
 
 @operation("request take", callers=("agent", "form"), examples=["peer request take k3vab2c7"])
@@ -140,81 +220,22 @@ def take_request(peer: LocalPeer, id: Id) -> Result[Claim]:
     if is_agent_home(peer.home):
         claim = take(peer, id)
         return Result(claim, [Note("claimed; do not start now. If you get it, it wakes you")])
+    from peer.interfaces.orders import exchange_mail, poll
+
     _prepare_view(peer)
-    _process_mail(peer)
-    deadline_ms = peer.clock.monotonic_ms() + CONFIRMATION_TIMEOUT_MS
-    for _ in range(CONFIRMATION_TIMEOUT_MS // _POLL_INTERVAL_MS):
-        claim = take(peer, id)
-        if claim.state == "confirmed":
-            hint = f"answer it with `peer message reply {claim.id[: output.ID_CHARS]} TEXT`"
-            return Result(claim, [Note(f"the request is yours; {hint}")])
-        if peer.clock.monotonic_ms() >= deadline_ms:
-            break
-        sleep_ms(_POLL_INTERVAL_MS)
-        _process_mail(peer)
+    exchange_mail(peer, [])
+    poll(peer, lambda: take(peer, id).state == "confirmed", [])
+    if (claim := take(peer, id)).state == "confirmed":
+        hint = f"answer it with `peer message reply {claim.id[: output.ID_CHARS]} TEXT`"
+        return Result(claim, [Note(f"the request is yours; {hint}")])
     problem = f"the claim waits for {claim.requester} to confirm it"
     return Result(claim, [], error=TimedOutError(problem, "do not start; run this again later"))
-
-
-def _process_mail(peer: LocalPeer) -> None:
-    from peer.service.tick.phases import process_only
-
-    _exchange_mail(peer)
-    process_only(peer)
 
 
 def _prepare_view(peer: LocalPeer) -> str | None:
     if not is_agent_home(peer.home) and (peer.caller.is_agent or get_agent_name(peer.caller)):
         raise HumanNeededError("only the user can see the requests of the user's agents")
     return refresh_copies(peer)
-
-
-def _give_order(peer: LocalPeer, prefix: str, *, is_cancellation: bool) -> Result[RequestSummary]:
-    from peer.agents.requests.orders import give_order, update_order
-
-    _prepare_view(peer)
-    order = give_order(peer, prefix, "cancel" if is_cancellation else "retry")
-    later = ", ".join(each[: output.ID_CHARS] for each in order.later_ids)
-    notes = [Note(f"also cancelled, because they come after it: {later}")] if later else []
-    is_patient = not is_agent_home(peer.home)  # An agent hears of the result in a continuation.
-    deadline_ms = peer.clock.monotonic_ms() + CONFIRMATION_TIMEOUT_MS * is_patient
-    for _ in range(CONFIRMATION_TIMEOUT_MS // _POLL_INTERVAL_MS):
-        if order.result is None or order.result.is_applied:
-            _exchange_mail(peer, order.request.agent)
-        order = update_order(peer, order)
-        request = find_request(peer, order.request.id)
-        if order.result and not order.result.is_applied:
-            raise SomaError(output.sanitize_line(order.result.text))
-        if order.result and not request.is_cancelling:
-            return Result(request, [Note(output.sanitize_line(order.result.text)), *notes])
-        if peer.clock.monotonic_ms() >= deadline_ms:
-            break
-        sleep_ms(_POLL_INTERVAL_MS)
-    awaited = [wait.text for wait in request.waiting_for if order.result]
-    problem = (
-        f"the {'cancellation' if is_cancellation else 'retry'} of request {request.id[:8]} is"
-        f" pending: it waits for {', and '.join(awaited) or f'{request.agent} to confirm it'}"
-    )
-    if not is_patient:
-        return Result(request, [Note(problem), *notes])
-    error = TimedOutError(output.sanitize_line(problem), "watch it with `peer request list`")
-    return Result(request, [], error=error)
-
-
-def _exchange_mail(peer: LocalPeer, agent_name: str = "") -> None:
-    """Tick the agents that take part, since a service would not notice an order by itself."""
-    from peer.service.tick.agents import tick_agent, tick_unattended_agents
-    from peer.service.tick.receiving import receive_only
-
-    if is_agent_home(peer.home):
-        return
-    with suppress(SomaError):  # The next scheduled tick does it.
-        if get_authorization(peer).get_host(agent_name) == peer.name:
-            [agent] = open_local_agents(peer, peer.folder, agent_name)
-            with closing(agent.home):
-                tick_agent(agent)
-        tick_unattended_agents(peer)
-        receive_only(peer)
 
 
 def _quote_for_agent(peer: LocalPeer, lines: Iterator[str]) -> Iterator[str]:

@@ -33,7 +33,11 @@ from peer.home.text import JsonModel, Row, format_count
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.messages import format_actions
-from peer.interfaces.request_commands import find_joinable_request, run_requests_command
+from peer.interfaces.request_commands import (
+    find_joinable_request,
+    reply_if_task,
+    run_requests_command,
+)
 from peer.interfaces.rule_terms import (
     RuleDraft,
     format_label,
@@ -459,6 +463,9 @@ class _TerminalView:
         prefix, _, text = argument.partition(" ")
         if not text.strip():
             raise UsageError("use /reply ID TEXT", "/requests lists the IDs")
+        if outcome := reply_if_task(self._host, prefix, text, has_files=bool(self._paths)):
+            self._editor.print_lines(rendering.render_text(outcome, self._editor.columns, "  "))
+            return
         request = find_joinable_request(self._host, prefix)
         self._conversation.reply(request, text, self._paths)
         self._paths = []

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 
-from peer.agents.requests.board import load_board
+from peer.agents.requests.board import RequestSummary, find_request, load_board
 from peer.agents.requests.models import NEEDS_OWNER, RequestTrace, Span
 from peer.agents.requests.records import TeamRecords, list_own_agents
 from peer.agents.requests.tree import trace_request
@@ -13,8 +13,11 @@ from peer.agents.turns.states import FINISHED_STATES
 from peer.bus.mail.attachments import join_attachments
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
+from peer.home.sanitize import sanitize_text
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.operation import find_operation
+from peer.interfaces.orders import peek_work
 from peer.interfaces.request_commands import find_joinable_request
 from peer.interfaces.views.requests import group_by_goal, load_goal_texts, nest_requests
 from peer.interfaces.web import filters, stewards
@@ -22,11 +25,13 @@ from peer.interfaces.web.models import Form, Page, PageRequest
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.messages import ControlAction
 from soma_protocol.page import ALL
 
 MAX_FINISHED = 50  # On one page.
 _MAX_UNREAD = 50
 _VIEWS = {"open": "Open", "goals": "By goal", "finished": "Finished"}
+_PARTS: dict[ControlAction, str] = {"show": "Details", "log": "Log", "diff": "Changes"}
 # Any other file is only downloaded, so that none can run as a page of the dashboard.
 _IMAGE_TYPES = {b"\x89PNG\r\n\x1a\n": "image/png", b"\xff\xd8\xff": "image/jpeg"}
 
@@ -96,6 +101,9 @@ def build_request_page(peer: Peer, request: PageRequest) -> Page:
     Raises:
         NotFoundError: This machine has no such request.
     """
+    with suppress(NotFoundError, UsageError):
+        if (row := find_request(peer.local, request.path["id"])).kind != "request":
+            return _build_task_page(peer.local, row, request)
     trace = trace_request(peer.local, request.path["id"])
     if trace is None:
         raise NotFoundError("this machine has no such request", "choose one under Requests")
@@ -130,6 +138,20 @@ def build_request_page(peer: Peer, request: PageRequest) -> Page:
     }
     title = filters.format_title(trace.root.text or trace.root.title)
     return Page("request.html", "Requests", title, values)
+
+
+def _build_task_page(host: LocalPeer, task: RequestSummary, request: PageRequest) -> Page:
+    """Build the page of another machine's task, with the `part` that its holder has sent."""
+    part = next((name for name in _PARTS if name == request.query.get("part")), "show")
+    reading = peek_work(host, task, part, may_ask=request.is_seen)
+    values = {
+        "task": task,
+        "part": part,
+        "parts": _PARTS,
+        "reading": reading._replace(lines=[*map(sanitize_text, reading.lines)]),
+        "can_reject": find_operation("task reject") is not None,
+    }
+    return Page("held_task.html", "Requests", filters.format_title(task.title), values)
 
 
 def _find_last_reply(root: Span, agents: Sequence[str]) -> Span | None:

@@ -299,6 +299,12 @@ def _apply_decisions(tick: Tick) -> None:
     apply_received_decisions(tick.peer)
 
 
+def _answer_controls(tick: Tick) -> None:
+    from peer.agents.requests.relay import answer_controls
+
+    answer_controls(tick.peer)
+
+
 def _share_approvals(peer: LocalPeer) -> None:
     has_shared = peer.home.state.list_suffixes(state_keys.SHARED_APPROVALS)
     if has_shared or peer.home[ApprovalStore].list_open("user"):
@@ -579,6 +585,11 @@ _PHASES = (
         "decisions",
         _apply_decisions,
         lambda tick: tick.peer.home.state.has(state_keys.RECEIVED_DECISIONS),
+    ),
+    Job(
+        "orders",
+        _answer_controls,
+        lambda tick: tick.peer.home.state.list_suffixes(state_keys.RECEIVED_CONTROL),
     ),
     Job("extensions", lambda tick: tick.run_stage("processed"), acts=False),
     Job("self-checks", lambda tick: run_self_checks(tick.peer, tick.report), in_pools=False),

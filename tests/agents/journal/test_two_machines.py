@@ -55,8 +55,8 @@ class World:
     """
 
     def __init__(self, base: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr("peer.interfaces.operations.request.CONFIRMATION_TIMEOUT_MS", 250)
-        monkeypatch.setattr("peer.interfaces.operations.request.sleep_ms", lambda _: None)
+        monkeypatch.setattr("peer.interfaces.orders.CONFIRMATION_TIMEOUT_MS", 250)
+        monkeypatch.setattr("peer.interfaces.orders.sleep_ms", lambda _: None)
         monkeypatch.setattr("peer.agents.runner.lifecycle.RETRY_DELAY_MS", 0)
         self.shop = Shop(base, monkeypatch, "https://shop.test", [])
         self.laptop, self.server = self.shop.laptop, self.shop.server

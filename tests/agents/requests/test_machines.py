@@ -16,7 +16,7 @@ from tests.support.moves import Shop, open_shop, take_turns
 
 @pytest.fixture
 def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
-    monkeypatch.setattr("peer.interfaces.operations.request.CONFIRMATION_TIMEOUT_MS", 250)
+    monkeypatch.setattr("peer.interfaces.orders.CONFIRMATION_TIMEOUT_MS", 250)
     with open_shop(tmp_path, monkeypatch) as opened:
         yield opened
 

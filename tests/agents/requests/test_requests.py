@@ -51,8 +51,8 @@ class Service:
 @pytest.fixture(autouse=True)
 def _skip_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keep an order from starting processes. It then waits for a confirmation in vain."""
-    monkeypatch.setattr("peer.interfaces.operations.request._exchange_mail", lambda *_: None)
-    monkeypatch.setattr("peer.interfaces.operations.request.sleep_ms", lambda _: None)
+    monkeypatch.setattr("peer.interfaces.orders.exchange_mail", lambda *_: None)
+    monkeypatch.setattr("peer.interfaces.orders.sleep_ms", lambda _: None)
     monkeypatch.setattr("peer.interfaces.conversation.tick_unattended_agents", lambda _: None)
 
 
@@ -591,3 +591,16 @@ def test_request_that_another_users_agent_has_set_aside_is_not_shown_as_done() -
         office.end_turn(error="crash")
     office.list_mail("ben")
     assert find_request(office.network.peers["ben"], request_id).state == "failed"
+
+
+def test_owner_cancels_all_runs_of_one_routine(make_team) -> None:
+    team = make_team(clerk=lambda turn: "NO_REPLY")
+    team.configure("clerk", routines=(Routine(name="mail", text="Handle this mail."),))
+    for data in (b"A complaint.", b"A flood."):
+        run_by_hand(team["clerk"], "mail", data)
+    other_id = ask(team)
+    with pytest.raises(NotFoundError):
+        team.api().cancel_request(routine="post")
+    rows = team.api().cancel_request(routine="clerk/mail")
+    assert [row["outcome"] for row in rows] == ["cancelled"] * 2
+    assert [request.id for request in team.api().list_requests()] == [other_id]

@@ -31,13 +31,16 @@ from peer.coding.tasks.storage.rows import ResultMetadata, Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission import submit
 from peer.coding.tasks.submission.commands import submit_command
+from peer.coding.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.coding.tasks.tools import turn_tools
-from peer.coding.tasks.turns import control, tasks
+from peer.coding.tasks.turns import tasks
 from peer.coding.tasks.views.task_notes import is_from_submitter
 from peer.coding.tasks.wire.tasks import FINISHED_STATES
 from peer.coding.tasks.worker.loop import run_slot
 from peer.home.caller import TURN_VARIABLE
 from peer.home.local_peer import LocalPeer
+from peer.interfaces.mcp.turn_tools import requests
+from peer.interfaces.operations.message.reply import reply
 from peer.interfaces.views.agents import list_agent_items
 from peer.membership.stewards.charter_toml import CharterDraft
 from peer.membership.stewards.charters import add_goal, retire_goal, sign_draft
@@ -130,10 +133,8 @@ def test_lesson_is_found_by_the_agent_and_its_owner_but_is_not_published(team: T
     task_id = add(team, "Count the invoices")
     outcome = AttemptOutcome(result="12", metadata=ResultMetadata(learned=lesson))
     run_slot(team[OWNER], 0, lambda peer, task: outcome)
-    assert (
-        lesson
-        in act(team, lambda turn: control.get_task(turn.peer.local, task_id)).details["outcome"]
-    )
+    shown = act(team, lambda turn: operations.show_task(turn.peer.local, task_id))
+    assert lesson in shown["outcome"]
     team.run(3)
     for hits in (act(team, lambda turn: turn.search("credit")), team.api().recall("credit").hits):
         assert [hit.id for hit in hits if lesson in hit.text] == [task_id]
@@ -464,8 +465,8 @@ def test_agent_inspects_adds_to_and_cancels_its_task(team: Team) -> None:
             operations.tell_task(agent, task_id[:8], "Only those of May")
         assert [task.id for task in operations.list_tasks(agent)] == [task_id]
         assert operations.read_log(agent, task_id) == []
-        states = [operations.show_task(agent, task_id).state]
-        return states + [operations.cancel_task(agent, task_id)[0].state for _ in range(2)]
+        states = [operations.show_task(agent, task_id)["state"]]
+        return states + [operations.cancel_task(agent, task_id).state for _ in range(2)]
 
     assert act(team, steer) == ["open", "cancelled", "cancelled"]
     [task] = list_tasks(team)
@@ -479,9 +480,11 @@ def test_outsiders_turn_cannot_change_the_task_of_another_request(team: Team) ->
     task_id = add(team, "Count the invoices")
 
     def obey(turn: Turn) -> str:
-        for change in (operations.tell_task, control.cancel_task):
+        for change in (operations.tell_task, reply):
             with pytest.raises(HumanNeededError):
                 change(turn.peer.local, task_id, "Stop.")
+        with pytest.raises(HumanNeededError):
+            turn.cancel_request(task_id)
         return "Refused."
 
     team.functions[AGENT] = obey
@@ -523,15 +526,34 @@ def test_tool_shows_adds_to_and_cancels_a_task(team: Team, tmp_path, monkeypatch
         (tmp_path / "turn.json").write_bytes(turn.briefing.encode())
         with monkeypatch.context() as patch:
             patch.setenv(TURN_VARIABLE, str(tmp_path / "turn.json"))
-            tool = partial(turn_tools.manage_task, team.api(AGENT), task_id[:8])
-            shown = "\n".join(tool())
+            tool = partial(requests, team.api(AGENT), id=task_id[:8])
+            shown = "\n".join([*tool("show"), *tool("log")])
             with pytest.raises(UsageError):
                 list(tool("tell"))
-            list(tool("tell", "Only those of May"))
+            list(tool("tell", text="Only those of May"))
             list(tool("cancel"))
+            with pytest.raises(HumanNeededError):  # A retry would pass the guards against loops.
+                list(tool("retry"))
         return shown
 
     assert "Count the invoices" in act(team, manage)
     [task] = list_tasks(team)
     assert task.state == "cancelled"
     assert [note.text for note in homes.list_task_notes(team[OWNER], task)] == ["Only those of May"]
+
+
+def test_agent_gets_the_files_of_its_task(team: Team) -> None:
+    task_id = add(team, "Count the invoices")
+
+    def write_report(peer: LocalPeer, task: Task) -> AttemptOutcome:
+        folder = Path(get_task_dir(peer, task.id), RESULT_DIR)
+        folder.mkdir(parents=True)
+        (folder / "count.txt").write_text("12")
+        return AttemptOutcome(result="Counted.", metadata=ResultMetadata(files=("count.txt",)))
+
+    def harvest(turn: Turn) -> list[str]:
+        paths = operations.show_task(turn.peer.local, task_id)["files"]
+        return [Path(path).read_text() for path in paths]
+
+    run_slot(team[OWNER], 0, write_report)
+    assert act(team, harvest) == ["12"]

@@ -17,6 +17,7 @@ from peer.coding.code.views.merge import format_merge, list_omitted_tasks
 from peer.coding.tasks.cli.start import build_queueing_command
 from peer.coding.tasks.commands.task import group
 from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.syncing import refuse_other_machines
 from peer.interfaces.cli.errors import print_error
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command, print_operation_result
@@ -63,6 +64,7 @@ def merge(
     """
     peer = invocation.open_context()
     prefixes = [prefix.lower() for prefix in ids]
+    refuse_other_machines(peer, prefixes)
     ask_about_findings(peer, prefixes, into, pull_request=pull_request)
     try:
         with Progress() as progress:

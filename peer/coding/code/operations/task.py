@@ -6,12 +6,18 @@ The functions import their dependencies lazily, because every list of operations
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 from peer.coding.code.results import refresh_results
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.store import TaskStore
-from peer.coding.tasks.syncing import await_saved_work, start_worker_for, sync_tasks
+from peer.coding.tasks.syncing import (
+    await_saved_work,
+    read_other_work,
+    refuse_other_machines,
+    start_worker_for,
+    sync_tasks,
+)
 from peer.interfaces.formatting.output import sanitize_line
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id, Param
@@ -20,7 +26,6 @@ from soma_protocol.errors import NotFoundError, SomaError, TimedOutError, UsageE
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.coding.code.merging.diff import TaskDiff
     from peer.coding.code.merging.errors import QueueFailure
     from peer.coding.code.merging.outcome import MergeOutcome
     from peer.coding.code.merging.results import FetchResult
@@ -44,7 +49,7 @@ def read_diff(
     stat: bool = False,
     path: Annotated[str, Param(metavar="PATH")] = "",
     into: Branch = "",
-) -> Result[TaskDiff]:
+) -> Result[Any]:
     """Show the change of one task, or of all tasks that can be merged.
 
     The output is not for `git apply`.
@@ -69,6 +74,8 @@ def read_diff(
 
     if path and not id:
         raise UsageError("--path shows a file of one task; add the task's ID")
+    if id and (result := read_other_work(peer, id, "diff", stat=stat, path=path, into=into)):
+        return result
     warning = sync_tasks(peer)
     store = peer.home[TaskStore]
     warning = (_await_work(peer, id) if id else None) or warning
@@ -190,6 +197,7 @@ def rebase_tasks(peer: LocalPeer, id: Id = "", *, into: Branch = "") -> Result[l
     """
     from peer.coding.code.merging.rebase import rebase_queues
 
+    refuse_other_machines(peer, [id] if id else [])
     notes: list[str] = []
     failures: list[QueueFailure] = []
     firsts = rebase_queues(peer, id, notes.append, into=into, failures=failures)
@@ -247,6 +255,7 @@ def fetch_task(
     """
     from peer.coding.code.merging.results import fetch_result
 
+    refuse_other_machines(peer, [id], "show")
     warning = _await_work(peer, id)
     fetched = fetch_result(peer, id, into or None, branch or None)
     return Result(fetched, _format_fetched(fetched), [warning])

@@ -11,6 +11,7 @@ from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission.prepare import prepare_tasks
 from peer.coding.tasks.submission.request import NewTask
+from peer.coding.tasks.syncing import read_other_work
 from peer.coding.tasks.task_secrets import open_detector
 from peer.coding.tasks.views.tasks import describe_agent
 from peer.home.local_peer import LocalPeer
@@ -36,9 +37,17 @@ def format_task(peer: LocalPeer, task: Task) -> str:
     return f"{task.id[:8]} {state}: {title}{quote_text(mask(outcome or ''))}"
 
 
+def _show_task(peer: LocalPeer, id: str, _message_id: str) -> str:
+    if (result := read_other_work(peer, id, "show")) is None:
+        return format_task(peer, peer.home[TaskStore].get(id))
+    row = result.to_json()
+    title = one_line(row.get("title") or row["text"], 80)
+    outcome = row.get("question") or row.get("result") or row.get("reason") or ""
+    heading = "\n".join([*result.list_problems(), f"{row['id'][:8]} {row['state']}: {title}"])
+    return heading + quote_text(outcome)
+
+
 COMMANDS = {
     "/do": ChatCommand(("TEXT",), "Run a text as a task.", _start_plain_task),
-    "/show": ChatCommand(
-        ("ID",), "Show a task.", lambda peer, id, _: format_task(peer, peer.home[TaskStore].get(id))
-    ),
+    "/show": ChatCommand(("ID",), "Show a task.", _show_task),
 }

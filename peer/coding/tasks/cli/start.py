@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable, Sequence
-from typing import NamedTuple, NoReturn, cast
+from typing import Any, NamedTuple, NoReturn, cast
 
 import click
 
@@ -19,7 +19,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, one_line
 from peer.interfaces.cli.errors import print_error
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.cli.operation_commands import build_command
+from peer.interfaces.cli.operation_commands import build_command, print_operation_result
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Operation
@@ -60,13 +60,16 @@ def is_interactive(invocation: Invocation) -> bool:
 
 
 def build_queueing_command(
-    operation: Operation[LocalPeer, ..., list[TaskSummary]],
+    operation: Operation[LocalPeer, ..., Any],
 ) -> click.Command:
     """Return the command of an operation that queues tasks, which also reports their start."""
 
     def run(invocation: Invocation, /, **arguments: object) -> None:
         peer = invocation.open_context()
         result = operation.run(peer, arguments)
+        if not isinstance(result.value, list):  # It is not in this machine's queue.
+            print_operation_result(invocation, result)
+            return
         for warning in result.warnings:
             output.print_warning(warning)
         waiting = WaitOptions(for_start=False if result.error else None)

@@ -2,8 +2,10 @@
 
 The functions raise `NotFoundError` for an unknown task, and `UsageError` for an ambiguous prefix or
 a task whose state does not allow the change. They import their dependencies lazily, because
-`peer task list` loads this module. An agent lists, shows, tells and cancels only the tasks that it
-has started, through `peer.coding.tasks.turns.control`.
+`peer task list` loads this module.
+
+They also take any other ID on the board, and then return its row, or the JSON of its holder's
+output. An agent reaches its own tasks only in that way.
 """
 
 from __future__ import annotations
@@ -11,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 from peer.coding.code.results import offer_results, refresh_results
 from peer.coding.tasks.formatting.tasks import format_task_details, format_task_list
@@ -20,18 +22,24 @@ from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.session_tasks import mark_seen_by_caller
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.storage.transfers import TransferStore
-from peer.coding.tasks.syncing import start_worker_for, sync_tasks
+from peer.coding.tasks.syncing import (
+    find_other_work,
+    read_other_work,
+    refuse_other_machines,
+    start_worker_for,
+    sync_tasks,
+)
 from peer.coding.tasks.views import tasks as views
 from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import require_user
 from peer.home.text import Row
-from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import ID_CHARS, Verbatim, bold, sanitize_line, sanitize_text
 from peer.interfaces.operation import CallerKind, Note, Result, operation
-from peer.interfaces.parameters import Id, Param, Text
+from peer.interfaces.parameters import Attempt, ChatMessage, Id, Param, Text
 from soma_protocol.errors import ShareError, SomaError, UsageError
+from soma_protocol.messages import Control, ControlAction
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -41,8 +49,6 @@ if TYPE_CHECKING:
     from peer.home.text import Row
 
 Count = Annotated[int, Param(bounds=(1, 100_000))]
-# The ID of the chat message that asks for a change. The task's coordinator applies it only once.
-ChatMessage = Annotated[str, Param(is_hidden=True)]
 _STEERING_CALLERS: Sequence[CallerKind] = ("agent", "form", "chat")
 
 
@@ -69,11 +75,11 @@ def list_tasks(
         limit: Maximum number of tasks.
     """
     if is_agent_home(peer.home):
-        from peer.coding.tasks.turns import control
+        from peer.coding.tasks.reading import list_agents_tasks
 
         own = [
             task
-            for task in control.list_tasks(peer)
+            for task in list_agents_tasks(peer)
             if everything or task.state not in ("done", "cancelled")
             if label in ("", *task.labels)
         ]
@@ -138,17 +144,13 @@ def _get_review_details(peer: LocalPeer, task: Task) -> Row:
     is_query=True,
     examples=["peer task show k3vab2c7", "peer task show k3va --json"],
 )
-def show_task(peer: LocalPeer, id: Id) -> Result[TaskSummary]:
+def show_task(peer: LocalPeer, id: Id) -> Result[Any]:
     """Show the details of a task.
 
     Note: These include its state, attempts, events, cost, notes, files and result.
     """
-    if is_agent_home(peer.home):
-        from peer.coding.tasks.turns import control
-
-        task = control.get_task(peer, id)
-        quote = format_quoted_text(task.details["outcome"] or task.text)
-        return Result(task, [format_change(task, task.state), *quote])
+    if result := read_other_work(peer, id, "show"):
+        return result
     lag = sync_tasks(peer) or find_record_lag(peer)
     task = get_task(peer, id, for_review=True)
     task = replace(task, details=task.details | {"outdated": lag})
@@ -170,7 +172,7 @@ def show_task(peer: LocalPeer, id: Id) -> Result[TaskSummary]:
 )
 def read_log(
     peer: LocalPeer, id: Id, *, lines: Annotated[int, Param("-n", bounds=(1, 100_000))] = 20
-) -> Result[list[str]]:
+) -> Result[Any]:
     """Print the last lines of a task's log, or follow it live.
 
     Note: With --follow, another peer sends its output while you watch. Ctrl-C leaves the task
@@ -182,16 +184,12 @@ def read_log(
     from peer.coding.tasks.transfer.attempt_logs import read_last_lines
     from peer.coding.tasks.transfer.live_output import is_output_current
 
-    warning = None
-    if is_agent_home(peer.home):
-        from peer.coding.tasks.turns import control
-
-        log = control.read_log(peer, id, lines)
-    else:
-        task = get_task(peer, id)
-        log = read_last_lines(task.details["folder"], lines)
-        if not is_output_current(peer, peer.home[TaskStore].get(task.id)):
-            warning = "the task is running on another peer; add --follow for its latest output"
+    if result := read_other_work(peer, id, "log", lines=lines):
+        return result._replace(value=result.value.get("lines", []), json=result.value)
+    task, warning = get_task(peer, id), None
+    log = read_last_lines(task.details["folder"], lines)
+    if not is_output_current(peer, peer.home[TaskStore].get(task.id)):
+        warning = "the task is running on another peer; add --follow for its latest output"
     # The log is untrusted, so commands in it are not completed.
     return Result(log, (Verbatim(sanitize_text(line)) for line in log), [warning], {"lines": log})
 
@@ -203,20 +201,9 @@ def read_log(
 )
 def tell_task(
     peer: LocalPeer, id: Id, text: Text, *, chat_message: ChatMessage = ""
-) -> Result[TaskSummary]:
+) -> Result[Any]:
     """Send TEXT as a note to the agent that runs or will run a task."""
-    if is_agent_home(peer.home):
-        from peer.coding.tasks.turns import control
-
-        task = control.tell_task(peer, id, text)
-        return Result(task, [format_change(task, "gets your note")])
-    [task] = start_worker_for(peer, [_submit(peer, id, "tell", text, chat_message=chat_message)])
-    change = "note sent to the agent" if task.state == "running" else "note saved for the agent"
-    if task.state == "running" and task.runner == task.worker:
-        change = f"{task.runner} receives the note at its next tick"
-    elif task.question is not None:
-        change = f"note saved; to resume the task: `peer task answer {task.id[:ID_CHARS]} TEXT`"
-    return Result(task, [format_change(task, change)])
+    return _order(peer, id, "tell", text, chat_message=chat_message)
 
 
 @operation(
@@ -224,13 +211,12 @@ def tell_task(
 )
 def answer_task(
     peer: LocalPeer, id: Id, text: Text, *, chat_message: ChatMessage = ""
-) -> Result[TaskSummary]:
+) -> Result[Any]:
     """Answer the question of a task's agent with TEXT.
 
     Note: The agent resumes its work and receives TEXT.
     """
-    [task] = start_worker_for(peer, [_submit(peer, id, "answer", text, chat_message=chat_message)])
-    return Result(task, [format_change(task, "continues with your answer")])
+    return _order(peer, id, "answer", text, chat_message=chat_message)
 
 
 @operation(
@@ -239,23 +225,15 @@ def answer_task(
     examples=['peer task reject k3vab2c7 "the second table is missing"'],
 )
 def reject_task(
-    peer: LocalPeer, id: Id, text: Text, *, chat_message: ChatMessage = ""
-) -> Result[TaskSummary]:
+    peer: LocalPeer, id: Id, text: Text, *, chat_message: ChatMessage = "", attempt: Attempt = None
+) -> Result[Any]:
     """Reject a result or a plan, with TEXT as feedback.
 
     A done task can be rejected until you merge it.
 
     Note: The agent resumes its work and receives TEXT. A done task gets a follow-up commit.
     """
-    from peer.coding.tasks.submission.drafts import reject_draft
-
-    stored = _get_current(peer, id)
-    if stored.method == PLAN:
-        stored = reject_draft(peer, id, text)
-    else:
-        stored = _submit(peer, id, "reject", text, chat_message=chat_message)
-    [task] = start_worker_for(peer, [stored])
-    return Result(task, [format_change(task, "was returned to its agent for more work")])
+    return _order(peer, id, "reject", text, attempt, chat_message=chat_message)
 
 
 @operation(
@@ -268,7 +246,7 @@ def cancel_task(
     reason: Annotated[str, Param(metavar="TEXT", is_text=True)] = "",
     plan: bool = False,
     chat_message: ChatMessage = "",
-) -> Result[list[TaskSummary]]:
+) -> Result[Any]:
     """Cancel a task, or dismiss one that failed.
 
     Note: Its agent is stopped. Its files are kept for `peer task diff`, `fetch` and `retry`.
@@ -277,20 +255,17 @@ def cancel_task(
         reason: The reason for cancelling the task.
         plan: Apply to all tasks of this task's plan.
     """
+    from peer.coding.tasks.orders import apply_order
     from peer.coding.tasks.submission.commands import cancel_plan
 
-    if is_agent_home(peer.home):
-        from peer.coding.tasks.turns import control
-
-        return _report([control.cancel_task(peer, id, reason)], "is cancelled")
-    current = _get_current(peer, id)
-    if chat_message and current.state == "done":
-        raise UsageError("that task is done; merge or cancel it in a terminal")
-    id = current.id
+    options = {"chat_message": chat_message} if chat_message else None
     if plan:
+        refuse_other_machines(peer, [id], "cancel")
         stored = cancel_plan(peer, id, reason)
+    elif result := _order_other_work(peer, id, "cancel", reason, options=options):
+        return result
     else:
-        stored = [_submit(peer, id, "cancel", reason, chat_message=chat_message)]
+        stored = [apply_order(peer, id, Control(action="cancel", text=reason, options=options))]
     mark_seen_by_caller(peer, stored)
     tasks = start_worker_for(peer, stored)
     return _report(tasks, "is cancelled", [*_list_leftovers(stored[0], tasks)], is_plan=plan)
@@ -317,7 +292,7 @@ def retry_task(
     plan: bool = False,
     budget: Annotated[float | None, Param(metavar="DOLLARS", is_user_only=True)] = None,
     start_anyway: bool = False,
-) -> Result[list[TaskSummary]]:
+) -> Result[Any]:
     """Restart a task that failed, was cancelled or could not start.
 
     Note: Tasks that failed only because they depended on this one are restarted too.
@@ -330,6 +305,7 @@ def retry_task(
     Returns:
         The restarted tasks.
     """
+    from peer.coding.tasks.orders import apply_order
     from peer.coding.tasks.submission import commands
 
     if start_anyway and plan:
@@ -337,12 +313,15 @@ def retry_task(
             "--start-anyway already resumes all tasks of the repository; remove --plan"
         )
     if plan:
+        refuse_other_machines(peer, [id], "cancel")
         stored = commands.retry_plan(peer, id, budget)
     else:
         data: Row = {"baseline": False} if start_anyway else {}
         if budget is not None:
             data["budget"] = commands.validate_new_budget(peer, budget)
-        stored = [_submit(peer, id, "retry", **data)]
+        if result := _order_other_work(peer, id, "retry", options=data):
+            return result
+        stored = [apply_order(peer, id, Control(action="retry", options=data))]
     return _report(start_worker_for(peer, stored), "is queued again", is_plan=plan)
 
 
@@ -449,17 +428,43 @@ def accept_plan(
     return tasks, submitted.is_new
 
 
-def _get_current(peer: LocalPeer, id: str) -> Task:
-    if peer.home[TaskStore].get(id).code.landed:
-        refresh_results(peer)  # The user may have merged the task by hand.
-    return peer.home[TaskStore].get(id)
+def _order_other_work(
+    peer: LocalPeer, id: str, action: ControlAction, text: str = "", **arguments: Any
+) -> Result[Any] | None:
+    if row := find_other_work(peer, id, action):
+        from peer.interfaces.orders import order_work
+
+        return order_work(peer, row.id, action, text, **arguments)
+    return None
 
 
-def _submit(peer: LocalPeer, id: str, action: str, text: str = "", **data: object) -> Task:
-    from peer.coding.tasks.submission.commands import submit_command
+def _order(
+    peer: LocalPeer,
+    id: str,
+    action: ControlAction,
+    text: str,
+    attempt: int | None = None,
+    *,
+    chat_message: str,
+) -> Result[Any]:
+    """Give an order with a text, and describe its effect."""
+    from peer.coding.tasks.orders import CHANGES, apply_order
 
-    given = {name: value for name, value in data.items() if value != ""}
-    return submit_command(peer, peer.home[TaskStore].get(id), action, text, given)
+    options = {"chat_message": chat_message} if chat_message else None
+    if result := _order_other_work(peer, id, action, text, attempt=attempt, options=options):
+        return result
+    order = Control(action=action, text=text, attempt=attempt, options=options)
+    [task] = start_worker_for(peer, [apply_order(peer, id, order)])
+    change = _describe_note(task) if action == "tell" else CHANGES[action]
+    return Result(task, [format_change(task, change)])
+
+
+def _describe_note(task: TaskSummary) -> str:
+    if task.state == "running" and task.runner == task.worker:
+        return f"{task.runner} receives the note at its next tick"
+    if task.question is not None:
+        return f"note saved; to resume the task: `peer task answer {task.id[:ID_CHARS]} TEXT`"
+    return "note sent to the agent" if task.state == "running" else "note saved for the agent"
 
 
 def _report(

@@ -30,6 +30,7 @@ from peer.home.caller import format_author, get_agent_name, require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.validation import validate_text
 from peer.trust.governance.secret_screening import refuse_secrets
+from peer.trust.members import is_own_machine
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Attachment
@@ -109,11 +110,14 @@ def stage_command(
         if action == "cancel" and get_calling_task(peer) is None:
             text = f"cancelled by {format_author(peer.name, agent)}" + (f": {text}" if text else "")
     task = peer.home[TaskStore].get_by_row_id(task.row_id)
-    if task.is_foreign:
-        _apply_to_foreign_task(peer, task, action, text, sender)
-        return
     message_id = data.get("chat_message", "")
     if task.is_coordinated_here and not record_chat_message(peer, task, message_id):
+        return
+    if task.is_foreign and action in ("answer", "retry") and _acts_for_submitter(peer, task):
+        apply_command(peer, task, action, text, data, sender)
+        return
+    if task.is_foreign:
+        _apply_to_foreign_task(peer, task, action, text, sender)
         return
     _check_draft(peer, task, action)
     task = restrict_for_command(peer, task, data)
@@ -166,6 +170,11 @@ def _check_draft(peer: LocalPeer, task: Task, action: str) -> None:
         and not peer.home[TaskStore].list_by_plan(task.id)
     ):
         raise UsageError(f"task {task.id[:8]} drafts a plan; use `peer task accept {task.id[:8]}`")
+
+
+def _acts_for_submitter(peer: LocalPeer, task: Task) -> bool:
+    """Return whether this peer coordinates a task of another machine of its user (ORDER-2)."""
+    return task.is_coordinated_here and is_own_machine(peer, task.submitter)
 
 
 def _apply_to_foreign_task(

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+from collections.abc import Callable
 from typing import NamedTuple
 
 from peer.coding.tasks.dispatch import assign
@@ -153,7 +154,9 @@ def build_planned_origin(task: Task) -> TaskOrigin:
     )
 
 
-def reject_draft(peer: LocalPeer, id: str, feedback: str) -> Task:
+def reject_draft(
+    peer: LocalPeer, id: str, feedback: str, in_transaction: Callable[[], None] = lambda: None
+) -> Task:
     """Have a draft revised, and return its task. The errors are those of `require_open_draft`."""
     draft = require_open_draft(peer, id)
     # The next attempt may be another agent's.
@@ -164,6 +167,7 @@ def reject_draft(peer: LocalPeer, id: str, feedback: str) -> Task:
         note += f"\nIt is invalid:\n{quote_untrusted(str(error))}"
     with peer.home.transaction():
         task = require_open_draft(peer, id, draft.hash).task
+        in_transaction()
         commands.stage_command(peer, task, "tell", note)
         commands.stage_command(peer, task, "reject", feedback)
     assign.sync_tasks(peer, [task])

@@ -1,26 +1,19 @@
-"""The MCP tools with which an agent's turn submits and controls its tasks."""
+"""The MCP tool with which an agent's turn submits a task. The core's `requests` controls it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Literal
 
 from peer.coding.tasks.wire.tasks import TaskKind
-from peer.home.text import truncate
-from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.toolbox import Toolbox
 from peer.interfaces.mcp.turn_tools import open_turn
 
-_MAX_SHOWN_CHARS = 4_000
-_LOG_LINES = 20
-
 
 def add_tools(toolbox: Toolbox) -> None:
     """Add the tools of a turn. `add_task` mentions code only to an agent with `repos`."""
     toolbox.add(add_task if toolbox.agent_config.repositories else _WithoutRepository.add_task)
-    toolbox.add(manage_task)
 
 
 def add_task(
@@ -58,25 +51,6 @@ def add_task(
         risky=risky,
     ).id
     yield f"Added as {task_id[:ID_CHARS]}. Do not wait for it; its end will wake you."
-
-
-def manage_task(
-    peer: Peer, id: str, action: Literal["show", "tell", "cancel"] = "show", text: str = ""
-) -> Iterator[str]:
-    """Show your task's progress, tell it `text`, or cancel it."""
-    from peer.coding.tasks.turns import control
-
-    agent = open_turn(peer).peer.local
-    if action == "tell":
-        yield f"Task {control.tell_task(agent, id, text).id[:ID_CHARS]} gets your note."
-    elif action == "cancel":
-        yield f"Task {control.cancel_task(agent, id, text).id[:ID_CHARS]} is cancelled."
-    else:
-        task = control.get_task(agent, id)
-        yield f"Task {task.id[:ID_CHARS]} is {task.state}. {UNTRUSTED_NOTICE}"
-        yield quote_untrusted(truncate(task.details["outcome"] or task.text, _MAX_SHOWN_CHARS))
-        if log := "\n".join(control.read_log(agent, id, _LOG_LINES)):
-            yield f"The end of its log:\n{quote_untrusted(log[-_MAX_SHOWN_CHARS:])}"
 
 
 class _WithoutRepository:

@@ -176,13 +176,13 @@ class LogFollower:
         self._offset += len(data)
         text = data.decode(errors="replace")
         if preview is None:
-            text, self._shown = _skip_shown(text, self._shown), ""
+            text, self._shown = skip_shown(text, self._shown), ""
         else:
-            text, self._shown = text + _skip_shown(preview.log, self._shown), preview.log
+            text, self._shown = text + skip_shown(preview.log, self._shown), preview.log
         return text.split("\n")[:-1]
 
 
-def _skip_shown(log: str, shown: str) -> str:
+def skip_shown(log: str, shown: str) -> str:
     """Return the part of a log that follows some earlier lines, and mark a gap between them."""
     if (position := f"\n{log}".find(f"\n{shown}")) >= 0:
         return log[position + len(shown) :]

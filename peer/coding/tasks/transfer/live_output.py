@@ -116,6 +116,10 @@ def _get_arrival_ms(peer: LocalPeer, task: Task) -> int:
     return preview.received_at if preview and preview.attempt == task.attempt else 0
 
 
+def get_interval_ms(peer: LocalPeer) -> int:
+    """Return the time between two requests for live output."""
+    return _PUSH_INTERVAL_MS if get_batching(peer.share).is_rate_limited else _INTERVAL_MS
+
+
 def _is_recent(peer: LocalPeer, time_ms: int, intervals: int) -> bool:
-    interval_ms = _PUSH_INTERVAL_MS if get_batching(peer.share).is_rate_limited else _INTERVAL_MS
-    return 0 <= peer.clock.wall_ms() - time_ms < intervals * interval_ms
+    return 0 <= peer.clock.wall_ms() - time_ms < intervals * get_interval_ms(peer)

@@ -1,4 +1,4 @@
-"""Find the agents that have added some tasks, and the limits that those tasks inherit."""
+"""Find an agent's tasks, the agents that have added some tasks, and the limits of those."""
 
 from __future__ import annotations
 
@@ -7,15 +7,39 @@ from collections.abc import Iterable
 from contextlib import closing
 
 from peer.agents.definition.config import load_agent_config
+from peer.agents.journal.replay import find_calling_turn
+from peer.agents.turns.store import TurnStore
 from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.storage.store import TaskStore
 from peer.engines.sandbox.registries import ALL_REGISTRIES
 from peer.home.agent_facts import (
     get_agent_directory,
     is_agent_home,
     list_agent_folders,
+    load_turn_origin,
 )
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import open_home_in
+from soma_protocol.errors import NotFoundError
+
+
+def list_own_tasks(agent: LocalPeer, host: LocalPeer) -> list[Task]:
+    """Return the tasks that an agent has started and its calling turn may see, newest first."""
+    # The name is not enough, because a removed agent may have had it.
+    turns = agent.home[TurnStore]
+    tasks = host.home[TaskStore].list_by_agent(agent.name)
+    if load_turn_origin(agent.home).is_confined and (turn := find_calling_turn(agent)):
+        own_ids = {cause.subject for cause in turns.list_request_causes(turn.request_id)}
+        tasks = [task for task in tasks if task.id in own_ids]
+    return [task for task in tasks if turns.find_cause("task", task.id)]
+
+
+def get_own_task(agent: LocalPeer, host: LocalPeer, task_id: str) -> Task:
+    """Return the one of those with a full ID, or raise `NotFoundError`."""
+    for task in list_own_tasks(agent, host):
+        if task.id == task_id:
+            return task
+    raise NotFoundError(f"{agent.name} has started no task with the ID {task_id[:8]}")
 
 
 def find_agent_folder(host: LocalPeer, name: str) -> str | None:

@@ -11,11 +11,11 @@ from peer.bus.mail.message import FYI_PRIORITY
 from peer.bus.mail.replies import resolve_alert, send_reply
 from peer.bus.mail.send import Sent, build_alert, send_items
 from peer.bus.mail.wake_report import explain_sent
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Note, Result, Tool, operation
-from peer.interfaces.parameters import Files, Id, Param, Text
+from peer.interfaces.parameters import Attempt, Files, Id, Param, Text
 from peer.interfaces.sending import check_may_withdraw, open_files, report_cancelled, report_sent
-from peer.trust.governance.home_peers import has_agents
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.messages import Severity
 from soma_protocol.page import ALL
@@ -38,10 +38,12 @@ def reply(
     *,
     attach: Files = (),
     fyi: Annotated[bool, Param(is_hidden=True)] = False,
+    attempt: Attempt = None,
 ) -> Result[Sent]:
     """Reply to a message, and mark it as read.
 
-    A reply to your own request, or to its answer, reopens or retries that request.
+    A reply to your own request, or to its answer, reopens or retries that request. One to a task
+    answers its question, or is a note to its agent.
 
     Args:
         attach: Attach a file.
@@ -57,10 +59,21 @@ def reply(
     try:
         sent = send_reply(peer, id, text, priority=priority, files=files)
     except NotFoundError:
-        if not has_agents(peer) or peer.caller.is_agent:
-            raise
         from peer.agents.requests.orders import add_to_request
+        from peer.interfaces import orders
 
+        row = None if orders.is_session(peer) else orders.find_work(peer, id)
+        if row is None or (row.kind == "request" and is_agent_home(peer.home)):
+            raise
+        if row.kind != "request":
+            result = orders.reply_to_task(peer, row, text, has_files=bool(files), attempt=attempt)
+            sent = Sent((row.id,), (row.holder,), "queued" if result.error else "delivered")
+            return Result(
+                sent,
+                result.lines,
+                json={"ids": sent.ids, "to": sent.to, "state": sent.state},
+                error=result.error,
+            )
         sent = add_to_request(peer, id, text, files)
     return report_sent(sent, explain=lambda: [] if fyi else explain_sent(peer, sent, is_reply=True))
 

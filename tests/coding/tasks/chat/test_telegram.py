@@ -20,7 +20,12 @@ from peer.interfaces.operation import Result, list_operations, operation
 from tests.support.homes import tasks as homes
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks import submit
-from tests.support.tasks.network import make_governed_network, make_run_rule, start_task
+from tests.support.tasks.network import (
+    make_governed_network,
+    make_run_rule,
+    run_ready_tasks,
+    start_task,
+)
 
 
 class Chat:
@@ -236,3 +241,23 @@ def test_task_question_is_shown_once_and_can_be_answered(chat: Chat, is_reply: b
         chat(f"/answer {task.id[:8]} use spaces")
     assert homes.count_tasks(chat.kay) == {"done": 1}
     assert "use spaces" in homes.list_task_notes(chat.kay, task)[-1].text
+
+
+@pytest.mark.costly
+def test_chat_steers_and_cancels_another_machines_task_but_keeps_its_result(
+    chat: Chat, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """ORDER-3."""
+    network, server = chat.network, chat.network.peers["scout"]
+    network.roles = {"kay": ("owner", "squad/kay"), "scout": ("squad/kay",)}
+    network.sign_roster(network.members())
+    monkeypatch.setattr("peer.interfaces.orders.sleep_ms", lambda _: network.tick("scout"))
+    network.run_rounds(2)
+    done = submit.add_task(server, "Count")
+    run_ready_tasks(server)
+    task = start_task(server)
+    network.run_rounds(2, hours=0.01)
+    chat(f"/reply {task.id[:8]} Use blue.", f"/requests cancel {task.id[:8]}")
+    assert [note.text for note in homes.list_task_notes(server, task)] == ["Use blue."]
+    assert homes.get_task(server, task.id).state == "cancelled"
+    assert "terminal" in chat(f"/requests cancel {done.id[:8]}")

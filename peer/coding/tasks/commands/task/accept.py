@@ -10,6 +10,7 @@ from peer.coding.tasks.formatting.findings import format_accept_command, format_
 from peer.coding.tasks.formatting.tasks import describe_task_state
 from peer.coding.tasks.operations.task import accept_results, format_change, get_task
 from peer.coding.tasks.storage.store import TaskStore
+from peer.coding.tasks.syncing import refuse_other_machines
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import allow_secret_option
@@ -34,6 +35,7 @@ def command(invocation: Invocation, ids: tuple[str, ...], paths: tuple[str, ...]
     """
     peer = invocation.open_context()
     prefixes = [prefix.lower() for prefix in ids]
+    refuse_other_machines(peer, prefixes)
     if len(ids) == 1 and not paths and peer.home[TaskStore].get(prefixes[0]).method == PLAN:
         accept_shown_plan(invocation, peer, prefixes[0])
         return

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from peer.coding.tasks.commands.task import group
-from peer.coding.tasks.syncing import sync_tasks
+from peer.coding.tasks.syncing import refuse_other_machines, sync_tasks
 from peer.home.caller import require_user
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.parameters import parse_id
@@ -26,4 +26,5 @@ def attach(invocation: Invocation, id: str) -> None:
     peer = invocation.open_context()
     require_user(peer.caller, "attach to a task (agents use `peer task tell`)")
     sync_tasks(peer)  # The view reports a failure.
+    refuse_other_machines(peer, [id], "show")
     run_view(invocation, TaskConversation(peer, parse_id(id)))

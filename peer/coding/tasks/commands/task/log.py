@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from itertools import count
 
 import click
@@ -10,9 +11,9 @@ from peer.coding.tasks.commands.task import group
 from peer.coding.tasks.formatting.tasks import describe_task_state
 from peer.coding.tasks.operations.task import get_task, read_log
 from peer.coding.tasks.storage.store import TaskStore
-from peer.coding.tasks.syncing import sync_tasks
+from peer.coding.tasks.syncing import find_other_work, sync_tasks
 from peer.coding.tasks.transfer import live_output
-from peer.coding.tasks.transfer.attempt_logs import LogFollower
+from peer.coding.tasks.transfer.attempt_logs import LogFollower, skip_shown
 from peer.coding.tasks.wire.tasks import SETTLED_STATES
 from peer.home.agent_facts import is_agent_home
 from peer.home.clock import sleep_ms
@@ -21,9 +22,10 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command, print_operation_result
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_id
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import TimedOutError, UsageError
 
 _INITIAL_LINES = 20
+_FOLLOWED_LINES = 500
 _POLL_INTERVAL_MS = 250
 _POLLS_PER_SYNC = 8
 
@@ -38,11 +40,35 @@ def _show_log(invocation: Invocation, id: str, *, lines: int | None, follow: boo
         raise UsageError("an agent is woken when its task ends; remove --follow")
     elif lines is not None:
         raise UsageError("-n cannot be combined with --follow; remove one of them")
+    elif find_other_work(peer, parse_id(id), "log"):
+        _follow_other_work(invocation, peer, parse_id(id))
     else:
         follow_task(invocation, peer, parse_id(id))
 
 
 group.add_command(build_command(read_log, _show_log))
+
+
+def _follow_other_work(invocation: Invocation, peer: LocalPeer, id: str) -> None:
+    """Ask the holder of some work for the end of its log, until the work ends or needs the user."""
+    shown, last_problem = "", None
+    with suppress(KeyboardInterrupt):
+        while row := find_other_work(peer, id, "log"):
+            try:
+                result = read_log.run(peer, {"id": row.id, "lines": _FOLLOWED_LINES})
+                log, problem = "".join(f"{line}\n" for line in result.value), None
+            except TimedOutError as error:
+                log, problem = shown, error.problem
+            lines = skip_shown(log, shown).splitlines()
+            for line in () if invocation.json else lines if shown else lines[-_INITIAL_LINES:]:
+                click.echo(output.sanitize_text(line))
+            output.print_warning(problem if problem != last_problem else None)
+            shown, last_problem = log, problem
+            if row.needs or row.state in ("done", "failed", "cancelled"):
+                line = f"{output.bold(row.id[: output.ID_CHARS])}  {row.state}"
+                output.print_result(invocation, row, [line].copy)
+                return
+            sleep_ms(live_output.get_interval_ms(peer))
 
 
 def follow_task(invocation: Invocation, peer: LocalPeer, task_id: str) -> None:
