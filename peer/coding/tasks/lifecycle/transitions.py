@@ -525,7 +525,7 @@ def _find_unsaved_worker(peer: LocalPeer, task: Task) -> str:
     # In a repository, each attempt saves its work, unless its worker was lost.
     is_unsaved_question = outcome == "question" and task.result_metadata.changed is None
     was_killed = not worker and (task.interruptions or is_unsaved_question)
-    is_unsaved = task.state == "running" or outcome == "lease_expired" or was_killed
+    is_unsaved = task.state == "running" or outcome in ("lease_expired", "moved") or was_killed
     return (worker or peer.address) if is_unsaved or not task.options.repo else ""
 
 
