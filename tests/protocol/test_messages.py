@@ -298,7 +298,7 @@ def test_open_approval_of_an_earlier_version_belongs_to_no_request() -> None:
 
 
 def test_question_and_order_of_an_earlier_version_name_no_request() -> None:
-    """FORMAT-232."""
+    """FORMAT-232, FORMAT-320."""
     question = wire.validate(Question, encode({"text": "Price?"}), "ITEM-4")
     order = wire.validate(Control, encode({"action": "cancel"}), "ITEM-4")
-    assert (question.parent, question.goal, order.request) == (None, None, None)
+    assert (question.parent, question.goal, order.request, order.attempt) == (None,) * 4

@@ -114,14 +114,13 @@ def cancel_request(
 ) -> Result[Any]:
     """Cancel requests or tasks, with the work that they have started.
 
-    Nothing is undone. If a machine does not confirm within seconds, the cancellation stays pending,
-    and the exit code is 4.
+    Nothing is undone. Until a machine confirms it, the exit code is 4.
 
     Note: A turn stops, and its approvals and reminders are withdrawn. Each ID gets a line, and a
     bad one does not stop the others.
 
     Args:
-        routine: All open and failed requests of this routine.
+        routine: This routine's unfinished requests.
 
     Returns:
         For one ID, its row. Otherwise an object for each, with its `id`, any `error` and the
@@ -189,7 +188,7 @@ def _report_cancellations(outcomes: Sequence[tuple[str, SomaError | None, bool]]
 def retry_request(
     peer: LocalPeer, id: Id, *, chat_message: ChatMessage = ""
 ) -> Result[RequestSummary]:
-    """Queue a failed or unanswered request, or a task, again.
+    """Queue failed or unanswered work again.
 
     A request's earlier changes are not repeated.
 

@@ -43,7 +43,7 @@ def reply(
     """Reply to a message, and mark it as read.
 
     A reply to your own request, or to its answer, reopens or retries that request. One to a task
-    answers its question, or is a note to its agent.
+    answers or steers it.
 
     Args:
         attach: Attach a file.
