@@ -39,7 +39,8 @@ class Script:
     last_body: str = ""
 
     def __call__(self, request: ModelRequest) -> ModelResponse:
-        if request.tools and self.responses:
+        # Codex asks for the session's title as JSON, with the same tools.
+        if request.tools and self.responses and "json_schema" not in request.body:
             self.last_body = request.body
             return self.responses.pop(0)
         return f"In short, {PASSWORD} works."

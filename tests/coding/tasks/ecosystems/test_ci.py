@@ -25,8 +25,8 @@ MEMBERS = PACKAGE | move("api", PACKAGE) | move("web", PACKAGE)
 
 
 def write_job(*steps, **fields):
-    steps = [{"run": step} if isinstance(step, str) else step for step in steps]
-    return {"runs-on": "ubuntu-latest", "steps": steps, **fields}
+    nodes = [{"run": step} if isinstance(step, str) else step for step in steps]
+    return {"runs-on": "ubuntu-latest", "steps": nodes, **fields}
 
 
 def write_workflow(jobs, **fields):

@@ -226,7 +226,9 @@ def _read_gitlab_jobs(pipeline: Json) -> Iterator[Job]:
         script = "\n".join(lines[:_MAX_JOBS]).replace("$CI_PROJECT_DIR", WORKSPACE)
         return Step(script, "", _read_variables(variables, {}))
 
-    defaults = {key: pipeline[key] for key in ("before_script", "services") if key in pipeline}
+    defaults: Json = {
+        key: pipeline[key] for key in ("before_script", "services") if key in pipeline
+    }
     defaults |= read_object(pipeline, "default")
     stages = list_strings(pipeline.get("stages")) or ["build", "test", "deploy"]
     jobs = {

@@ -235,7 +235,7 @@ def format_job(project: Project, plan: JobPlan, environment: str | None) -> Comm
     commands = (*plan.installs, *plan.checks)
     text = " ".join(word for each in commands for word in (*each.context, each.text))
     setup: list[str] = []
-    prelude = []
+    prelude: list[str] = []
     if "Python" in plan.languages:  # CI's own interpreter accepts packages, unlike the user's.
         uses_python = (
             each for each in commands if "Python" in _find_languages({*_list_names(each)})
