@@ -72,7 +72,7 @@ class ListingStore(Store):
         if selection.prefixes:
             match = f"{sql} id BETWEEN ?1 AND ?1 || '~' LIMIT 3"
             return [row[0] for each in selection.prefixes for row in self._db.read(match, each)]
-        sql = f"{sql} finished_at IS NULL UNION {sql} finished_at >= ?"
+        sql = f"{sql} finished_at IS NULL UNION ALL {sql} finished_at >= ?"
         return [row[0] for row in self._db.read(sql, selection.since_ms)]
 
     def save(self, author: str, listing: Listing, now_ms: int) -> None:

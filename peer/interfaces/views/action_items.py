@@ -44,6 +44,7 @@ from peer.membership.stewards.verify import list_signed_halts
 from peer.trust.governance.authorization import get_authorization, list_ended_links
 from peer.trust.governance.home_peers import has_agents, is_bridge_name
 from peer.trust.governance.refresh import read_local_documents, verify_marker
+from peer.trust.members import list_inbox_machines
 from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller, list_own_machines, show
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Escalation
@@ -51,7 +52,7 @@ from soma_protocol.names import get_worker_pool
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.agents.requests.kinds import Board
+    from peer.agents.requests.kinds import RequestSummary
     from peer.membership.stewards.applicants import Applicant
 _MAX_LISTED_TASKS = 5
 _TASK_NEEDS = {
@@ -154,21 +155,25 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool, offline: bool) -> Itera
         yield make_action_item(peer, "ignored_settings", subject, text, remedy, severity="warn")
 
 
-def list_remote_tasks(peer: LocalPeer, *, include_finished: bool = False) -> Board:
-    """Return the listed tasks of the user's other machines that are open or have failed, or all."""
+def list_remote_tasks(
+    peer: LocalPeer, *, include_finished: bool = False
+) -> tuple[list[RequestSummary], list[str]]:
+    """Return the listed tasks of the user's other machines, oldest first, and the gaps in them."""
+    if len(list_inbox_machines(peer)) < 2 and not include_finished:
+        return [], []
     from peer.agents.requests.kinds import Board, Selection
     from peer.agents.requests.listings import add_listed_tasks
 
     board = add_listed_tasks(peer, Board([], []), Selection((), 0 if include_finished else None))
     rows = [row for row in board.requests if include_finished or not row.is_finished]
-    return Board(sorted(rows, key=lambda row: row.created_at), board.gaps)
+    return sorted(rows, key=lambda row: row.created_at), board.gaps
 
 
 def _list_remote_task_items(peer: LocalPeer, *, summarize: bool) -> Iterator[ActionItem]:
     """Yield other machines' tasks that need the user. None is critical: their holders notify."""
     if not peer.home.db.read_cached("SELECT 1 FROM listing WHERE finished_at IS NULL LIMIT 1"):
         return
-    rows = [row for row in list_remote_tasks(peer).requests if row.needs]
+    rows = [row for row in list_remote_tasks(peer)[0] if row.needs]
     shown = rows[:_MAX_LISTED_TASKS] if summarize and rows[_MAX_LISTED_TASKS + 1 :] else rows
     for row in shown:
         short_id = row.id[:8]

@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
+import json
+from contextlib import closing
+
 import pytest
 
 from peer.agents.requests.board import find_request, load_board
 from peer.agents.requests.listings import KEEP_DAYS
 from peer.bus.delivery import write_heartbeat
+from peer.coding.tasks.dispatch import launcher
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
+from peer.coding.tasks.operations.task import list_tasks
 from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.turns.tasks import add_task as add_agent_task
 from peer.coding.tasks.worker.loop import run_slot
 from peer.interfaces.request_commands import run_requests_command
 from peer.interfaces.views.action_items import list_action_items
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import ListedTask, Listing
 from soma_protocol.records import replace
+from tests.support.agent_machines import create_laptop
+from tests.support.agents.agency import Agency
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
-from tests.support.tasks.commands import accept_result, cancel_task
+from tests.support.tasks.commands import accept_result, answer_question, cancel_task
 from tests.support.tasks.network import make_squad_network, run_ready_tasks
 from tests.support.tasks.night import ALL, SERVERS, night
 from tests.support.tasks.submit import add_task
@@ -60,6 +68,9 @@ def test_task_is_followed_on_the_other_machines_until_it_is_merged(night):
     assert item.text == f"task {task.id[:8]} on scout needs your answer: Raise the price."
     assert night.list_senders(task.id[:8]) == ["scout"]
     assert f"{task.id[:8]} waiting · task on scout" in run_requests_command(laptop, "")
+    listed = list_tasks.run(laptop, {})
+    assert "Raise the price." in "\n".join(listed.lines)
+    assert [each["id"] for each in listed.to_json()] == [task.id]
 
     homes.update_task(server, task, state="done")
     homes.update_task_code(server, task, landed=("a" * 40,))
@@ -193,5 +204,50 @@ def test_machine_that_sends_no_listings_is_named_as_a_gap(monkeypatch):
         network.run_rounds(2)
     [gap] = load_board(network.peers["kay"]).gaps
     assert "tasks of scout are missing" in gap
+    assert gap in json.dumps(list(list_tasks.run(network.peers["kay"], {}).warnings))
     network.run_rounds(2)
     assert load_board(network.peers["kay"]).gaps == []
+
+
+def test_stalled_task_is_not_listed_again_as_the_silence_grows(night):
+    """BOARD-1."""
+    task = night.submit(on="scout")
+    night.run("kay", minutes=40)
+    assert "stalled" in find_request(night["kay"], task.id).reason
+    count = len(homes.list_written(night["kay"], "listing"))
+    night.run("kay", minutes=5)
+    assert len(homes.list_written(night["kay"], "listing")) == count
+
+
+def test_answered_task_needs_nothing_while_its_coordinator_has_yet_to_confirm(night):
+    task = night.submit(on="scout")
+    night.ask()
+    night.run("kay")
+    answer_question(night["kay"], task.id, "Vermilion.")
+    row = find_request(night["kay"], task.id)
+    assert (row.needs, row.reason) == (None, "scout has yet to confirm `answer`")
+
+
+@pytest.mark.integration
+def test_laptop_shows_the_task_of_a_servers_agent_under_its_request(tmp_path, monkeypatch):
+    """BOARD-1, BOARD-3."""
+    with closing(Agency(create_laptop(tmp_path, monkeypatch))) as agency:
+        monkeypatch.setattr(launcher, "start_worker", lambda *_, **__: None)
+        server, laptop = agency.peers["server"], agency.machines["kay"]
+        ids = []
+
+        def delegate(turn):
+            if not ids:
+                ids.append(add_agent_task(turn.peer.local, "echo Raise the price.").id)
+
+        agency.functions["ops"] = delegate
+        sent = laptop("send", "ops", "Change the price.", "--kind", "question", "--json").json
+        agency.run_until(lambda: ids)
+        homes.update_task(server, homes.get_task(server, ids[0]), state="review")
+        agency.run(3)
+        rows = {row["id"]: row for row in laptop("request", "list", "--json").json}
+        assert (rows[ids[0]]["kind"], rows[ids[0]]["parent"]) == ("task", sent["ids"][0])
+        for command in ("task list", "status", "status report", f"request show {sent['ids'][0]}"):
+            assert "Raise the price." in laptop(*command.split()).stdout
+        trace = laptop("request", "show", sent["ids"][0]).stdout
+        assert "needs you" in trace

@@ -33,6 +33,7 @@ from peer.interfaces.formatting.terminal import truncate_line, wrap_advice
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
+    from peer.agents.requests.kinds import RequestSummary
     from peer.coding.tasks.views.models import TaskSummary
     from peer.home.text import Row
 
@@ -209,6 +210,21 @@ def format_task_table(tasks: Sequence[TaskSummary]) -> list[str]:
     ]
     header = ("ID", "STATE", "RUN BY", "SINCE", "TASK")
     return [truncate_line(line, _COLUMNS) for line in format_table(header, cells)]
+
+
+def format_remote_tasks(rows: Sequence[RequestSummary], limit: int) -> Iterator[str]:
+    """Yield a table of the first tasks of the user's other machines, and the reason for each."""
+    if not rows:
+        return
+    cells = [(row.id[:ID_CHARS], row.state, row.holder, row.title) for row in rows[:limit]]
+    for line in format_table(("ID", "STATE", "MACHINE", "TASK"), cells):
+        yield truncate_line(line, _COLUMNS)
+    for row in rows[:limit]:
+        waits = [f"waits for {wait.text}" for wait in row.waiting_for[:1]]
+        if facts := [text for text in (row.reason, *waits, row.age_text) if text]:
+            yield sanitize_line(f"{row.id[:ID_CHARS]}: {'; '.join(facts)}")
+    if rows[limit:]:
+        yield f"and {len(rows) - limit} more; --limit shows them"
 
 
 def format_obstacles(tasks: Sequence[TaskSummary]) -> Iterator[str]:

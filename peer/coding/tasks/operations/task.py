@@ -16,7 +16,11 @@ from itertools import chain
 from typing import TYPE_CHECKING, Annotated, Any
 
 from peer.coding.code.results import offer_results, refresh_results
-from peer.coding.tasks.formatting.tasks import format_task_details, format_task_list
+from peer.coding.tasks.formatting.tasks import (
+    format_remote_tasks,
+    format_task_details,
+    format_task_list,
+)
 from peer.coding.tasks.progress.freshness import find_record_lag, format_lag
 from peer.coding.tasks.storage.merge_queues import MergeQueueStore
 from peer.coding.tasks.storage.session_tasks import mark_seen_by_caller
@@ -38,6 +42,7 @@ from peer.home.text import Row
 from peer.interfaces.formatting.output import ID_CHARS, Verbatim, bold, sanitize_line, sanitize_text
 from peer.interfaces.operation import CallerKind, Note, Result, operation
 from peer.interfaces.parameters import Attempt, ChatMessage, Id, Param, Text
+from peer.interfaces.views.action_items import list_remote_tasks
 from soma_protocol.errors import ShareError, SomaError, UsageError
 from soma_protocol.messages import Control, ControlAction
 from soma_protocol.records import replace
@@ -91,7 +96,15 @@ def list_tasks(
         for task in views.select_tasks(peer, everything, label, limit)
     ]
     total = views.count_tasks(peer, everything, label)
-    return Result(tasks, format_task_list(tasks, total, everything=everything), [warning])
+    listed, gaps = list_remote_tasks(peer, include_finished=everything)
+    # A listing has no labels. The local copy of a task has more details.
+    remote = [row for row in listed[::-1] if not (label or peer.home[TaskStore].exists(row.id))]
+    lines = chain(
+        format_task_list(tasks, total, everything=everything) if tasks or not remote else (),
+        format_remote_tasks(remote, limit),
+    )
+    rows = [*tasks, *(row.to_json() | {"text": row.title} for row in remote[:limit])]
+    return Result(tasks, lines, [warning, *gaps], json=rows)
 
 
 def get_task(peer: LocalPeer, id: str, *, for_review: bool = False) -> TaskSummary:

@@ -257,7 +257,8 @@ class TaskStore(TaskHistory):
     def list_unfinished_by_agents(self) -> list[Task]:
         """Return the unfinished tasks that the turns of any agent have added."""
         states = "'waiting', 'open', 'running', 'needs_input', 'merging', 'review'"
-        return self._select(f"state IN ({states}) AND json_extract(origin, '$.turn_agent') <> ''")
+        is_agents = "json_extract(origin, '$.turn_agent') <> ''"
+        return self._select(f"{_UNSETTLED} AND state IN ({states}) AND {is_agents}")
 
     def list_announceable(self) -> list[Task]:
         """Return the local attempts and the user's unfinished tasks, started ones first."""

@@ -25,11 +25,15 @@ from peer.coding.tasks.lifecycle.merge_records import find_pull_request, is_stra
 from peer.coding.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.coding.tasks.policy.provenance import may_show_task
 from peer.coding.tasks.progress.assess import assess_tasks
-from peer.coding.tasks.storage.board import BoardStore
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.task_secrets import open_detector
-from peer.coding.tasks.views.results import is_unmerged, list_open_results, needs_acceptance
+from peer.coding.tasks.views.results import (
+    find_holders,
+    is_unmerged,
+    list_open_results,
+    needs_acceptance,
+)
 from peer.coding.tasks.views.tasks import (
     describe_agent,
     get_displayed_state,
@@ -39,12 +43,14 @@ from peer.coding.tasks.views.tasks import (
 from peer.coding.tasks.wire.tasks import SHELL
 from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
-from peer.home.text import one_line
+from peer.home.text import format_minute, one_line
 from peer.knowledge.insights.team_work import extract_title
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import list_own_machines
 
 _REASON_CHARS = 240
+_SILENCE_CODES = ("failover", "no_tick", "outdated", "silent")  # Their reasons have a duration.
+_SIDE_ACTIONS = ("tell", "merged")  # These leave the state as it is.
 _REVISIONS_PER_TERM = 1 << 24
 
 
@@ -67,15 +73,14 @@ def list_board_rows(viewer: LocalPeer, selection: Selection) -> list[RequestSumm
 
 
 def _select(host: LocalPeer, selection: Selection) -> list[Task]:
-    store = host.home[BoardStore]
+    store = host.home[TaskStore]
     if selection.prefixes:
         tasks = [task for prefix in selection.prefixes for task in store.list_by_prefix(prefix)]
     else:
-        tasks = [
-            *store.list_unsettled(),
-            *list_open_results(host),
-            *store.list_unmerged_of_others(),
-        ]
+        tasks = [*store.list_unsettled(), *list_open_results(host)]
+        machines = {*map(host.full_address, list_own_machines(host))}
+        coordinated = store.list_checkable_results(is_own=False)
+        tasks += [task for task in coordinated if task.submitter in machines and is_unmerged(task)]
         tasks += [task for task in store.list_handoffs() if task.is_open_handoff]
         if selection.since_ms is not None:
             tasks += store.list_finished_since(selection.since_ms)
@@ -97,8 +102,13 @@ def _describe_tasks(host: LocalPeer, tasks: list[Task]) -> Iterator[RequestSumma
         status = _derive_status(host, task, holder, is_users=holder in machines)
         if (assessed := progress.get(task.id)) and assessed.is_troubled:
             label = "stalled" if assessed.state == "stalled" else "it may be stalled"
-            status = status._replace(reason=f"{label}: {assessed.reason}")
-        if holder not in machines or task.pending_action not in (None, "tell", "merged"):
+            is_timed = assessed.code in _SILENCE_CODES
+            cause = f"there is no news of {assessed.machine}" if is_timed else assessed.reason
+            status = status._replace(reason=f"{label}: {cause}")
+        if orders := [each for each in task.pending_commands if each.action not in _SIDE_ACTIONS]:
+            reason = f"{name_peer(host, task.coordinator)} has yet to confirm `{orders[-1].action}`"
+            status = _Status(status.state, reason)
+        if holder not in machines:
             status = status._replace(needs=None)
         usage = store.sum_task_usage(task)
         is_coordinated_apart = task.coordinator != task.submitter and task.state != "submitted"
@@ -177,10 +187,16 @@ def _describe_result(host: LocalPeer, task: Task, holder: str) -> _Status:
         return _Status("done")
     if is_stranded(host, task):
         return _Status("waiting", f"it cannot be merged on {holder}", "review")
-    if needs_acceptance(host, task):
+    needs_user = needs_acceptance(host, task)
+    if needs_user and not is_unmerged(task):
         return _Status("waiting", qualify_state(task, f"ready to accept on {holder}"), "review")
     if not is_unmerged(task):
         return _Status("done", describe_evidence(kind) if (kind := derive_evidence(task)) else "")
+    if needs_user:
+        reason = qualify_state(task, f"ready to merge on {holder} once you accept it")
+        return _Status("waiting", reason, "merge")
+    if earlier := find_holders(host, [task])[task.id]:
+        return _Status("waiting", f"its merge on {holder} waits for task {earlier[0].id[:8]}")
     if (pull_request := find_pull_request(host, task)) and not pull_request.is_behind:
         return _Status("waiting", "its pull request waits to be merged")
     return _Status("waiting", qualify_state(task, f"ready to merge on {holder}"), "merge")
@@ -189,7 +205,8 @@ def _describe_result(host: LocalPeer, task: Task, holder: str) -> _Status:
 def _list_waits(host: LocalPeer, task: Task) -> Iterator[Wait]:
     store, since = host.home[TaskStore], format_time(task.since_ms)
     if task.state == "scheduled":
-        yield Wait("reminder", "", since, f"its start at {format_time(task.not_before_ms)}")
+        start = format_minute(format_time(task.not_before_ms))
+        yield Wait("reminder", "", since, f"its start on {start} UTC")
     if task.is_finished:
         return
     if task.awaiting_approval or task.is_awaiting_access or store.is_held_by_assignee(task):
