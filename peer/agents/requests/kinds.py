@@ -113,7 +113,7 @@ class Order(NamedTuple):
 class WorkKind:
     """One kind of work. The argument `viewer` is the user's peer on this machine, or an agent."""
 
-    kind: KindName
+    kind: KindName = "request"
 
     def list(self, viewer: LocalPeer, selection: Selection) -> Board:
         """Return the selected work that the viewer may see, in any order."""
@@ -122,6 +122,10 @@ class WorkKind:
     def read(self, viewer: LocalPeer, id: str, part: str, options: Mapping[str, Any]) -> Reading:
         """Return the `show`, `log` or `diff` of the work with a full id, given their options."""
         raise NotImplementedError
+
+    def read_result(self, machine: LocalPeer, id: str) -> WorkResult | None:
+        """Return the end of the work with a full id, or None if the machine itself lacks it."""
+        return None
 
     def order(
         self,
