@@ -123,7 +123,7 @@ def remove_person(host: LocalPeer, name: str) -> tuple[list[str], list[str]]:
         removed = Person(name=name, state="removed", invited_at=person.invited_at)
         save_people_entries(host, host.address, "", [removed])
     share_targets(host)
-    board = load_board(host)
+    board = load_board(host, kind="request")
     ids = [request.id for request in board.list_of_person(name)]
     cancelled = []
     for request_id in ids:

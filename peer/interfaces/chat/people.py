@@ -60,7 +60,7 @@ def run_command(chat: Chat, word: str, arguments: str, outcome: Outcome) -> None
 def _list_requests(chat: Chat) -> tuple[list[RequestSummary], bool]:
     """Return the person's open requests, and whether some may be missing."""
     refresh_copies(chat.peer)
-    board = load_board(chat.peer)
+    board = load_board(chat.peer, kind="request")
     agents = list_agents_naming(chat.peer, chat.person)  # The others' may be a predecessor's.
     requests = [each for each in board.list_of_person(chat.person) if each.agent in agents]
     return requests, bool(board.gaps)

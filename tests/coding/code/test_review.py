@@ -291,5 +291,5 @@ def test_only_the_submitter_is_offered_to_answer_return_or_merge(squad: RemoteSq
         web = WebClient(squad.shop.cli, name).log_in()
         assert [list_actions(web.get(f"/tasks/{task.id}")) for task in (done, asking)] == expected
         assert ("merge" in list_actions(web.get("/merge"))) == (name == "core")
-        assert done.id in web.get("/requests")
+        assert done.id in web.get("/requests" if name == "core" else "/requests?view=finished")
     assert list_actions(submitter.post(f"/tasks/{asking.id}/answer", form="a", text="B")) == set()

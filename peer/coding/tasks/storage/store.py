@@ -268,7 +268,8 @@ class TaskStore(TaskHistory):
             "state IN ('submitted', 'waiting', 'open') AND submitter = ''",
         )
         order = "ORDER BY row_id DESC LIMIT 100"
-        return [task for where in conditions for task in self._select(f"{where} {order}")]
+        selected = (self._select(f"{_UNSETTLED} AND {where} {order}") for where in conditions)
+        return [task for tasks in selected for task in tasks]
 
     def has_shared(self) -> bool:
         """Return whether another peer has submitted, coordinates or runs any of the tasks."""
