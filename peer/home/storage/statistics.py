@@ -5,6 +5,11 @@ from __future__ import annotations
 from peer.home.storage.database import Database
 from soma_protocol import DAY_MS, limits
 
+# No user wrote the other kinds, so their delay or loss is not reported.
+IS_REPORTED_SQL = (
+    "kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover', 'listing')"
+)
+
 
 def summarize_knowledge(db: Database) -> str:
     """Return a text that changes with the knowledge, and with all else that reputations depend on.
@@ -96,7 +101,7 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
     """Count the outgoing messages without a receipt, as `queued`, `delivered` and `expired`."""
     waiting = db.read_int(
         "SELECT count(*) FROM item WHERE state = 'waiting' AND audience <> 'all'"
-        " AND kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover')",
+        f" AND {IS_REPORTED_SQL}",
     )
     paged: dict[int, int] = dict(
         db.read(
@@ -106,13 +111,12 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
             " AND item.audience = outgoing_page.audience AND item.seq = outgoing_page.seq"
             " WHERE acknowledged_at IS NULL AND outgoing_page.audience <> 'all'"
             " AND item.state = 'paged'"
-            " AND kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover')"
+            f" AND {IS_REPORTED_SQL}"
             " GROUP BY 1"
         )
     )
     expired = db.read_int(
-        "SELECT count(*) FROM item WHERE is_local = 1 AND state = 'expired'"
-        " AND kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover')",
+        f"SELECT count(*) FROM item WHERE is_local = 1 AND state = 'expired' AND {IS_REPORTED_SQL}",
     )
     return {
         "queued": waiting + paged.get(0, 0),

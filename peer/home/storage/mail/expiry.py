@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from peer.home.storage.database import Store
 from peer.home.storage.mail.retention import COUNT_NON_RELAY_SQL, AgeCutoff, PageRef
+from peer.home.storage.statistics import IS_REPORTED_SQL
 
 _OPEN_PAGE = "due_ms IS NOT NULL AND acknowledged_at IS NULL"
 _UNDELIVERED_ITEM = "due_ms IS NOT NULL AND state IN ('waiting', 'paged')"
@@ -103,7 +104,7 @@ class ExpiryStore(Store):
         """Count the messages older than a cutoff that are still being resent, by recipient."""
         rows = self._db.read(
             "SELECT audience, count(*) FROM item WHERE is_local = 1 AND audience <> 'all'"
-            " AND kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover')"
+            f" AND {IS_REPORTED_SQL}"
             " AND row_id <= ?1"
             " AND (state = 'waiting' OR (state = 'paged' AND EXISTS (SELECT 1 FROM outgoing_page"
             " WHERE acknowledged_at IS NULL AND audience = item.audience AND epoch = item.epoch"

@@ -16,6 +16,7 @@ from peer.home.storage.lasting_sql import LASTING_ITEM_SQL
 from peer.home.storage.mail.erasures import strip_content
 from peer.home.storage.mail.messages import IN_INBOX_SQL
 from peer.home.storage.mail.sent import WITHDRAWN
+from peer.home.storage.statistics import IS_REPORTED_SQL
 from soma_protocol.records import NamedTuple
 
 
@@ -36,10 +37,7 @@ class PageRef(NamedTuple):
 
 
 EMPTY_CUTOFF = AgeCutoff(0, 0)
-# No user wrote these.
-COUNT_NON_RELAY_SQL = (
-    "sum(kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover'))"
-)
+COUNT_NON_RELAY_SQL = f"sum({IS_REPORTED_SQL})"
 # A hostile member can start any number of epochs and damage any number of its own files.
 MAX_EPOCHS_PER_PEER = 8
 MAX_DAMAGED_PER_AUTHOR = 1_000
