@@ -1,7 +1,7 @@
 """Carry orders and questions about tasks between the machines of one user (ORDER-1 to ORDER-4).
 
-The sender stores one `control`, for one machine, and never sends an equal one while that is
-unanswered. The receiver's tick applies it in the same transaction that marks it as applied, and
+The sender stores one `control`, for one machine, and a repeated command waits for that same
+one. The receiver's tick applies it in the same transaction that marks it as applied, and
 replies once it is in effect. A kill at any point therefore neither loses nor repeats an order.
 
 `show`, `log` and `diff` travel the same way. Their reply has the output as an attachment.
@@ -152,9 +152,10 @@ def send_control(viewer: LocalPeer, machine: str, order: Control) -> str:
     thread = get_thread(order)
     exchanges = list_exchanges(viewer, thread)
     for last in exchanges[-1:]:
-        # Only a note would have its effect twice if a second machine got it too.
-        is_same = last.order == order and (last.machine == machine or order.action == "tell")
-        if is_same and last.is_pending:
+        # A reply can be lost. Only a note would have its effect twice if it were sent again.
+        is_recent = viewer.clock.wall_ms() - last.message.stored_at < DAY_MS
+        is_awaited = order.action == "tell" or (is_recent and last.machine == machine)
+        if last.order == order and last.is_pending and is_awaited:
             return last.message.id
     outdated = [each.reply.id for each in exchanges if each.reply][:-1]
     release = partial(viewer.home.attachments.release, outdated)

@@ -91,6 +91,17 @@ def test_order_is_pending_on_the_board_until_the_holder_confirms_it(network: Net
     assert "pending" not in find_request(desk, task_id).reason
 
 
+def test_unanswered_order_can_be_sent_again_after_a_day(network: Network) -> None:
+    task_id, desk = start(network), network.peers["librarian"]
+    first = give_order(desk, task_id, "cancel")
+    assert give_order(desk, task_id, "cancel").message_id == first.message_id
+    network.run_rounds(hours=25, only=["librarian"])
+    second = give_order(desk, task_id, "cancel")
+    assert second.message_id != first.message_id
+    sync(network)
+    assert update_order(desk, second).result.is_applied
+
+
 def test_reply_answers_the_question_of_a_task_or_else_steers_it(network: Network) -> None:
     task_id = start(network, QUESTION)
     for text in ("Blue.", "Two coats."):
