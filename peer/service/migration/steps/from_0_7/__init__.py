@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.service.migration.steps.from_0_7.bindings import bind_names
 from peer.service.migration.steps.from_0_7.dependencies import list_dependencies
+from peer.service.migration.steps.from_0_7.listings import add_listings
 from peer.service.migration.steps.from_0_7.mail_rules import add_deliveries, report_mail_rules
 from peer.service.migration.steps.from_0_7.notices import record_notices
 from peer.service.migration.steps.from_0_7.origins import add_origins
@@ -21,6 +22,7 @@ PHASES = (
     report_mail_rules,
     bind_names,
     list_dependencies,
+    add_listings,
     cancel_stopped_handoffs,
     merge_runs,
 )
