@@ -142,7 +142,8 @@ def build_request_page(peer: Peer, request: PageRequest) -> Page:
 
 def _build_task_page(host: LocalPeer, task: RequestSummary, request: PageRequest) -> Page:
     """Build the page of another machine's task, with the `part` that its holder has sent."""
-    part = next((name for name in _PARTS if name == request.query.get("part")), "show")
+    chosen = [name for name in _PARTS if name == request.query.get("part")]
+    part = (chosen or [*_PARTS])[0]
     reading = peek_work(host, task, part, may_ask=request.is_seen)
     values = {
         "task": task,

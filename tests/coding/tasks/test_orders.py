@@ -5,10 +5,13 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any
 
 import pytest
 
 from peer.agents.requests.board import find_request
+from peer.agents.requests.kinds import Order
 from peer.agents.requests.orders import give_order, update_order
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.operations import task as operations
@@ -19,8 +22,8 @@ from peer.home.caller import TASK_VARIABLE, Caller
 from peer.home.storage.database import Database
 from peer.interfaces.operations.message.reply import reply
 from peer.interfaces.operations.request import cancel_request
-from soma_protocol.errors import HumanNeededError
-from soma_protocol.messages import Control
+from soma_protocol.errors import HumanNeededError, TimedOutError
+from soma_protocol.messages import Control, ControlAction, ControlResult
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
@@ -58,11 +61,13 @@ def sync(network: Network, *names: str) -> None:
     network.run_rounds(3, hours=0.001, only=names)
 
 
-def start(network: Network, outcome: AttemptOutcome | None = None, **options: object) -> str:
+def start(network: Network, outcome: AttemptOutcome | None = None, **options: Any) -> str:
     """Submit a task on kay, let it have an outcome, and return its ID."""
     task = add_task(network.peers["kay"], "Paint the shed", options=TaskOptions(**options))
     sync(network)
-    for _ in range(3) if outcome else ():  # A squad tries its other workers after a failure.
+    if outcome is None:
+        return task.id
+    for _ in range(3):  # A squad tries its other workers after a failure.
         for peer in network.peers.values():
             run_slot(peer, 0, lambda *_: outcome)
         network.run_rounds(3, hours=0.2)
@@ -76,6 +81,12 @@ def get_notes(network: Network, task_id: str, name: str = "kay") -> list[str]:
     return [note.text for note in homes.list_task_notes(peer, homes.get_task(peer, task_id))]
 
 
+def get_result(network: Network, order: Order) -> ControlResult:
+    result = update_order(network.peers["librarian"], order).result
+    assert result
+    return result
+
+
 def get_state(network: Network, task_id: str, name: str = "kay") -> str:
     return homes.get_task(network.peers[name], task_id).state
 
@@ -84,7 +95,8 @@ def test_order_is_pending_on_the_board_until_the_holder_confirms_it(network: Net
     """ORDER-1."""
     task_id, desk = start(network), network.peers["librarian"]
     for _ in range(2):  # The user is unsure, and repeats it.
-        assert operations.tell_task.run(desk, {"id": task_id, "text": "Blue."}).error.exit_code == 4
+        result = operations.tell_task.run(desk, {"id": task_id, "text": "Blue."})
+        assert isinstance(result.error, TimedOutError)
     assert "pending" in find_request(desk, task_id).reason
     sync(network)
     assert get_notes(network, task_id) == ["Blue."]
@@ -99,7 +111,7 @@ def test_unanswered_order_can_be_sent_again_after_a_day(network: Network) -> Non
     second = give_order(desk, task_id, "cancel")
     assert second.message_id != first.message_id
     sync(network)
-    assert update_order(desk, second).result.is_applied
+    assert get_result(network, second).is_applied
 
 
 def test_reply_answers_the_question_of_a_task_or_else_steers_it(network: Network) -> None:
@@ -125,10 +137,11 @@ def test_late_answer_does_not_hit_a_newer_question(network: Network) -> None:
 def test_own_coordinator_takes_orders_while_the_submitter_sleeps(network: Network) -> None:
     """ORDER-2."""
     task_id, desk = start(network, QUESTION, on="scout"), network.peers["librarian"]
-    for action, outcome in (("answer", FAILURE), ("retry", RESULT)):
+    steps: dict[ControlAction, AttemptOutcome] = {"answer": FAILURE, "retry": RESULT}
+    for action, outcome in steps.items():
         order = give_order(desk, task_id, action, "Blue.")
         sync(network, "librarian", "scout")
-        assert update_order(desk, order).result.is_applied
+        assert get_result(network, order).is_applied
         run_slot(network.peers["scout"], 0, lambda *_, outcome=outcome: outcome)
         sync(network, "librarian", "scout")
     rejection = give_order(desk, task_id, "reject", "Too dark.")
@@ -145,7 +158,7 @@ def test_holder_confirms_only_after_a_teammates_coordinator_has(network: Network
     sync(network, "kay", "librarian")
     assert update_order(desk, order).result is None
     sync(network)
-    assert update_order(desk, order).result.is_applied
+    assert get_result(network, order).is_applied
     assert get_state(network, task_id, "core") == "cancelled"
 
 
@@ -171,7 +184,7 @@ def test_caller_keeps_its_own_rights_on_the_holder(network: Network, monkeypatch
     by_session = give_order(desk, task_id, "reject", "Again.")
     desk.caller = Caller()
     sync(network)
-    assert update_order(desk, by_session).result.exit_code == 6
+    assert get_result(network, by_session).exit_code == 6
     monkeypatch.setenv(TASK_VARIABLE, f"{desk.address}/{'a' * 26}:1")
     with pytest.raises(HumanNeededError):
         give_order(desk, task_id, "cancel")
@@ -179,7 +192,7 @@ def test_caller_keeps_its_own_rights_on_the_holder(network: Network, monkeypatch
     by_user = give_order(desk, task_id, "reject", "Again.")
     monkeypatch.setenv("CLAUDECODE", "1")  # A session's hook runs the holder's tick.
     sync(network)
-    assert update_order(desk, by_user).result.is_applied
+    assert get_result(network, by_user).is_applied
 
 
 def test_bad_id_does_not_stop_the_cancellation_of_the_others(network: Network) -> None:
@@ -192,6 +205,7 @@ def test_bad_id_does_not_stop_the_cancellation_of_the_others(network: Network) -
         "refused",
         "pending",
     ]
+    assert result.error
     assert result.error.exit_code == 3
     sync(network)
     assert get_state(network, there, "librarian") == "cancelled"
@@ -231,7 +245,7 @@ ORDERS = {"tell": None, "cancel": None, "answer": QUESTION, "retry": FAILURE, "r
 @pytest.mark.parametrize("target", [{}, {"on": "scout"}, {"squad": "dev"}], ids=str)
 @pytest.mark.parametrize("action", ORDERS)
 def test_order_takes_effect_once_although_machines_are_killed(
-    network: Network, monkeypatch, action: str, target: dict, seed: int
+    network: Network, monkeypatch, action: ControlAction, target: dict[str, Any], seed: int
 ) -> None:
     """ORDER-1."""
     rng = random.Random(f"{action} {target} {seed}")
@@ -249,11 +263,11 @@ def test_order_takes_effect_once_although_machines_are_killed(
     run_until_killed("librarian", give)
     order = give()
     for name in rng.choices(sorted(network.peers), k=16):
-        run_until_killed(name, lambda name=name: network.tick(name))
+        run_until_killed(name, partial(network.tick, name))
         is_confirmed = update_order(network.peers["librarian"], order).result
         assert is_confirmed or "pending" in find_request(network.peers["librarian"], task_id).reason
     sync(network)
-    assert update_order(network.peers["librarian"], order).result.is_applied
+    assert get_result(network, order).is_applied
     kay = network.peers["kay"]
     events = kay.home[EventStore].list_latest(homes.get_task(kay, task_id), kay.address)
     [command] = (event for event in events if event.kind == "command")

@@ -149,7 +149,8 @@ def test_machine_that_the_task_does_not_name_is_no_notifier(
     night.ask()
     night.reply(f"/answer {task.id[:8]} green")
     night.run(*SERVERS)
-    assert (night.list_notes("scout", task), night.list_senders("colour")) == ([], [])
+    # The user's own coordinator takes the answer all the same (ORDER-2).
+    assert (len(night.list_notes("scout", task)), night.list_senders("colour")) == (1, [])
 
 
 def test_targets_are_encrypted_and_a_removed_one_is_not_used(night: Night) -> None:
