@@ -128,9 +128,7 @@ def test_machine_that_was_off_catches_up_and_old_listings_are_pruned(days):
     cancel_task(server, first.id)
     add_local(server, "Second.", every="0 0 29 2 *")
     network.run_rounds(days, hours=24, only=["scout"])
-    assert not {"undelivered_messages", "expired_messages"} & {
-        problem.kind for problem in server.home.problems.list_open()
-    }
+    assert not any("_messages" in key for key in network.problem_keys("scout"))
     network.run_rounds(4, hours=MINUTE)
     assert list_rows(laptop) == [("Second.", "waiting")]
     assert find_request(laptop, first.id).state == "cancelled"
