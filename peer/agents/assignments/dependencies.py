@@ -17,7 +17,7 @@ from peer.agents.turns.causes import MESSAGE_KINDS, is_cancelled_question, is_co
 from peer.agents.turns.outcomes import explain_absence, is_asking_agent, is_recalled
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.assignments import Assignment, AssignmentStore, Dependency
-from peer.bus.mail.sender import find_message
+from peer.bus.mail.sender import find_message, get_source
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.knowledge.questions import history
@@ -74,6 +74,10 @@ def follow_dependencies(peer: LocalPeer, assignment: Assignment) -> Assignment:
         _follow(peer, assignment, each) if each.kind == "request" else _follow_holder(peer, each)
         for each in assignment.after
     )
+    # The notes that only carry an answer to this peer are no news for its inbox.
+    replies = peer.home.messages.get_many(id for each in after for id in each.replies).values()
+    if row_ids := [reply.row_id for reply in replies if get_source(reply)]:
+        peer.home.messages.mark_read(row_ids, peer.clock.wall_ms())
     return assignment._replace(after=after)
 
 

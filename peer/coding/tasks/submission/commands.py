@@ -337,6 +337,11 @@ def _retry_task(peer: LocalPeer, task: Task, data: dict[str, Any]) -> None:
         merge_state.admit_task(peer, task, skip_baseline=skip_baseline)
         return
     transitions.check_dependencies(task.method, store.list_dependencies(task))
+    if task.origin.wait_failure:
+        raise UsageError(
+            f"task {task.id[:8]} cannot start: {task.origin.wait_failure}",
+            "retry that work, which queues this task too, or add a new task",
+        )
     for revived in store.retry(task, now_ms):
         merge_state.admit_task(peer, revived, skip_baseline=skip_baseline)
     if cron := task.options.every:
