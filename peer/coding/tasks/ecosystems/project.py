@@ -10,7 +10,6 @@ import posixpath
 import re
 import tomllib
 from collections.abc import Callable, Collection, Sequence
-from functools import lru_cache
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -110,7 +109,6 @@ class Project:
             return {}
 
 
-@lru_cache(maxsize=64)
 def _parse_yaml(text: str) -> dict[str, Any]:
     """Parse YAML in which every scalar is text, so that `on` and `3.10` stay as they are."""
     import yaml  # Deferred: ticks load this module, and never parse YAML.
