@@ -18,9 +18,12 @@ def test_task_is_booked_to_its_agent_request_goal_and_project_on_both_machines(
     added = []
     take_turns(shop.server, lambda turn: "NO_REPLY")
     request_id = shop.ask("Fix it.", "--goal", "grow", "--project", "acme")
-    take_turns(
-        shop.server, lambda turn: added.append(add_task(turn.peer.local, "Fix")) or work(turn)
-    )
+
+    def delegate(turn):
+        added.append(add_task(turn.peer.local, "Fix"))
+        return work(turn)
+
+    take_turns(shop.server, delegate)
     with shop.server.open("server") as host:
         for tokens, micro_usd, charge in ((50, 500_000, 0), (7, 0, 100_000)):
             run_id = tasks.start_run(host, added[0], "api", host.clock.wall_ms(), "large")
