@@ -7,6 +7,8 @@ listing starts no turn, and only its requester can change it.
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from peer.bus.mail.assignments import Assignment, AssignmentStore, Dependency, is_offered_here
 from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import is_agent_home
@@ -77,7 +79,9 @@ def send_listings(peer: LocalPeer, assignment: Assignment, *, is_changed: bool) 
     return assignment._replace(listed_to=" ".join(sorted(readers | earlier)))
 
 
-def store_listing(peer: LocalPeer, requester: str, listing: Listing) -> None:
+def store_listing(
+    peer: LocalPeer, requester: str, listing: Listing, awaited_task_ids: Container[str] = ()
+) -> None:
     """Store the listing of a trusted peer, given by its full address. Requires a transaction."""
     if listing.target is None or listing.state in ("running", "waiting"):
         return
@@ -99,7 +103,10 @@ def store_listing(peer: LocalPeer, requester: str, listing: Listing) -> None:
             listing.priority,
             listing.goal or "",
             listing.parent or "",
-            tuple(map(Dependency, listing.waits_for)),
+            tuple(
+                Dependency(each, kind="task" if each in awaited_task_ids else "request")
+                for each in listing.waits_for
+            ),
             assignee=listing.assignee or "",
             reason=listing.reason,
             is_claimed=bool(earlier and earlier.is_claimed and listing.state == "offered"),

@@ -11,7 +11,7 @@ from peer.agents.assignments.steps import (
     control_assignment,
 )
 from peer.agents.requests import relay, results
-from peer.agents.requests.listings import store_task_listing
+from peer.agents.requests.listings import find_task, store_task_listing
 from peer.agents.runner.control import receive_control
 from peer.agents.turns.causes import collect_causes
 from peer.agents.turns.requesters import is_from_muted_member
@@ -39,7 +39,11 @@ def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
     if not (is_trusted or _is_muted_requesters_watch(peer, message, body)):
         return f"message {item.id[:8]} is refused: {peer.short_name(author)} is not trusted"
     if isinstance(body, Listing):
-        (store_task_listing if body.task else store_listing)(peer, author, body)
+        if body.task:
+            store_task_listing(peer, author, body)
+        else:
+            awaited = () if is_agent_home(peer.home) else body.waits_for
+            store_listing(peer, author, body, [each for each in awaited if find_task(peer, each)])
         return None
     assert isinstance(body, Signal)
     if body.step == "take":

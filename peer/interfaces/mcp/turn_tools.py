@@ -47,7 +47,7 @@ PAGE_PART_CHARS = 12_000
 _MAX_HIT_CHARS = 2_000
 _TEAM_ADVICE = (
     "The recipient sees only this. to: a name, a squad, or `all` for the best expert. The first of"
-    " a group may claim an offer. after: ids of your questions whose answers it waits for and gets."
+    " a group may claim an offer. after: ids of your questions or tasks whose results it awaits."
 )
 _OLD_FILES = "It has the files as they were then. To send a newer version, change the text."
 

@@ -410,7 +410,7 @@ def test_confined_turn_cannot_pass_on_the_answer_of_another_request(team: Team) 
 
 def submit(office: Office, to: str, after: str) -> str:
     arguments = {"to": to, "text": "Use it.", "kind": "question", "after": after}
-    return str(send.run(office.network.peers["kay"], arguments).ids[0])
+    return str(send.run(office.network.peers["kay"], arguments).value.ids[0])
 
 
 def answer_owner(office: Office, text: str) -> str:
@@ -511,7 +511,7 @@ def test_coding_session_cannot_pass_on_the_answer_to_its_users_question(team: Te
     arguments = {"to": "writer", "text": "Repeat it.", "kind": "question"}
     with pytest.raises(HumanNeededError, match="only your user"):
         send.run(session, arguments | {"after": ask(team, "lawyer")})
-    own_ids = send.run(session, arguments | {"to": "lawyer"}).ids
+    own_ids = send.run(session, arguments | {"to": "lawyer"}).value.ids
     send.run(session, arguments | {"after": own_ids})
     team.run(4)
     assert list_given(team) == [[("lawyer", RULE)]]
