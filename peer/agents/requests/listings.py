@@ -59,8 +59,12 @@ class ListingStore(Store):
     def select(self, condition: str, *values: object) -> list[_Stored]:
         """Return the listings that meet an SQL condition."""
         rows = self._db.read(f"SELECT row_id, author, body FROM listing WHERE {condition}", *values)
-        listings = ((*row[:2], wire.trusted(Listing, json.loads(row[2]))) for row in rows)
-        return [_Stored(*row, row[2].task) for row in listings]
+        stored = []
+        for row_id, author, body in rows:
+            listing = wire.trusted(Listing, json.loads(body))
+            assert listing.task
+            stored.append(_Stored(row_id, author, listing, listing.task))
+        return stored
 
     def find(self, task_id: str, *, is_local: bool) -> _Stored | None:
         """Return one of the listings of a task, or None."""

@@ -20,6 +20,7 @@ from peer.interfaces.request_commands import run_requests_command
 from peer.interfaces.views.action_items import list_action_items
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import ListedTask, Listing
+from soma_protocol.peer_documents import Heartbeat
 from soma_protocol.records import replace
 from tests.support.agent_machines import create_laptop
 from tests.support.agents.agency import Agency
@@ -198,9 +199,8 @@ def test_machine_that_sends_no_listings_is_named_as_a_gap(monkeypatch):
     """BOARD-3, FORMAT-310."""
     network = make_pair(make_squad_network())
     assert load_board(network.peers["kay"]).gaps == []
-    build = write_heartbeat.Heartbeat
     with monkeypatch.context() as patch:
-        old = lambda **fields: replace(build(**fields), lists_tasks=None)  # noqa: E731
+        old = lambda **fields: replace(Heartbeat(**fields), lists_tasks=None)  # noqa: E731
         patch.setattr(write_heartbeat, "Heartbeat", old)
         network.run_rounds(2)
     [gap] = load_board(network.peers["kay"]).gaps
@@ -235,7 +235,7 @@ def test_laptop_shows_the_task_of_a_servers_agent_under_its_request(tmp_path, mo
     with closing(Agency(create_laptop(tmp_path, monkeypatch))) as agency:
         monkeypatch.setattr(launcher, "start_worker", lambda *_, **__: None)
         server, laptop = agency.peers["server"], agency.machines["kay"]
-        ids = []
+        ids: list[str] = []
 
         def delegate(turn):
             if not ids:
