@@ -113,7 +113,8 @@ class RunningTurn:
         if self.config.repositories and self.config.engines and not self.config.is_unconfined:
             from peer.agents.runner.repositories import add_repositories
 
-            add_repositories(self, granted)
+            for reason in add_repositories(self.peer, self.host, self.config, self.id, granted):
+                self.write_log(f"[{reason}]")
         return granted
 
     @cached_property

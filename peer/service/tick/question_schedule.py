@@ -105,8 +105,8 @@ def update_assignments(peer: LocalPeer) -> None:
             home.state.put(state_keys.GOAL_DOCUMENTS, _hash_goal_inputs(peer))
     if not is_agent:
         _update_lead_note(peer)
-    is_watched = home.state.list_suffixes(state_keys.WATCHER)
-    is_watched = is_watched or (is_agent and home.db.read_one(_AWAITED_TASK_SQL))
+    is_watched = bool(home.state.list_suffixes(state_keys.WATCHER))
+    is_watched = is_watched or (is_agent and bool(home.db.read_one(_AWAITED_TASK_SQL)))
     if not (is_watched or statistics.has_unsettled_assignment(home.db)):
         return
     if home.state.get(state_keys.ASSIGNMENT_INPUTS) != _hash_inputs(peer):

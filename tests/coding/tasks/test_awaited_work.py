@@ -49,7 +49,10 @@ def fail(turn: Turn) -> str:
 def team(make_team, monkeypatch) -> Team:
     monkeypatch.setattr("peer.coding.tasks.dispatch.launcher.start_worker", lambda peer: None)
     monkeypatch.setattr("peer.coding.tasks.submission.awaited.start_worker", lambda peer: None)
-    return make_team(coder=lambda turn: "Fine.", lawyer=research, deployer=lambda turn: "Live.")
+    team: Team = make_team(
+        coder=lambda turn: "Fine.", lawyer=research, deployer=lambda turn: "Live."
+    )
+    return team
 
 
 def ask(team: Team, to: str, *after: str) -> str:
@@ -139,7 +142,7 @@ def test_result_to_which_a_stranger_contributed_is_not_passed_on(team: Team) -> 
 
 def test_task_gets_the_answer_and_its_files_as_inputs(team: Team) -> None:
     """ASSIGN-22."""
-    request_id, warnings = ask(team, "lawyer"), []
+    request_id, warnings = ask(team, "lawyer"), list[str]()
     host = team[OWNER]
     task = do(host, "Write the page", after=[request_id[:8]], on_warning=warnings.append)
     assert any("awake" in warning for warning in warnings)
@@ -194,7 +197,7 @@ def test_guards_follow_an_answer_through_a_task(team: Team) -> None:
 
 def test_coder_deploys_after_its_merged_code_and_hears_of_the_merge_once(team: Team) -> None:
     """ASSIGN-21."""
-    ids = []
+    ids: list[str] = []
 
     def code_and_deploy(turn: Turn) -> str:
         if not ids:

@@ -64,7 +64,8 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
     attempts = peer.home[TaskStore].list_attempts(task)
     dependencies = peer.home[TaskStore].list_dependencies(task)
     is_waiting = task.state == "waiting"
-    awaited = task.origin.awaits if is_waiting or task.state == "failed" else ()
+    awaited_ids = [each.id for each in task.origin.awaits]
+    awaited = awaited_ids if is_waiting or task.state == "failed" else []
     is_asking = task.state == "needs_input" and not is_paused_by_baseline(task)
     has_start_time = task.state == "scheduled" or (is_waiting and task.not_before_ms)
     state, reason = get_displayed_state(peer, task)
@@ -93,7 +94,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         submitted_by=format_author(name_peer(peer, task.submitter), task.origin.agent),
         coordinator=name_peer(peer, task.coordinator),
         worker=name_peer(peer, attempts[-1].worker) if attempts else None,
-        after=tuple(other.id for other in (*dependencies, *task.origin.awaits)),
+        after=(*(other.id for other in dependencies), *awaited_ids),
         commit=task.code.landed[-1] if task.code.landed else None,
         merged=task.is_merged and bool(task.code.landed),
         stranded=is_stranded(peer, task),
@@ -112,7 +113,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         added_at=format_timestamp(task.added_at),
         since=format_timestamp(task.since_ms),
         starts_at=format_timestamp(task.not_before_ms) if has_start_time else None,
-        waits_for=tuple(other.id for other in (*_select_awaited(task, dependencies), *awaited)),
+        waits_for=(*(other.id for other in _select_awaited(task, dependencies)), *awaited),
         awaiting_approval=bool(task.awaiting_approval)
         or peer.home[TaskStore].is_held_by_assignee(task),
         tokens=sum(run.tokens for run in runs),
