@@ -2,7 +2,7 @@
 
 Both come from the file's pydantic model. A model's docstring introduces its table, its `title` is
 the table's heading, and each field gives its type, default, bounds, help and example. A
-key that several tables share is described only in the first.
+key that several tables share is described only in the first, and so is a table of several files.
 """
 
 from __future__ import annotations
@@ -47,11 +47,12 @@ Schema = dict[str, Any]
 def render_file_pages() -> dict[str, str]:
     """Return each page and schema by its file name, except those of a part that is removed."""
     pages = {}
+    first_pages: dict[str, str] = {}  # For the text of each section, the first page that has it.
     for name, reference in FILE_MODELS.items():
         module, _, model = reference.partition(":")
         if find_spec(".".join(module.split(".")[:2])):
             schema = build_schema(getattr(import_module(module), model))
-            pages[f"{name}.md"] = render_page(name, schema)
+            pages[f"{name}.md"] = render_page(name, schema, first_pages)
             pages[f"{name}.schema.json"] = json.dumps(schema, indent=2, ensure_ascii=False) + "\n"
     return pages
 
@@ -76,7 +77,7 @@ def _remove_null(node: Any) -> Any:
     return node.pop("anyOf")[0] | node if len(node.get("anyOf", ())) == 1 else node
 
 
-def render_page(name: str, schema: Schema) -> str:
+def render_page(name: str, schema: Schema, first_pages: dict[str, str]) -> str:
     """Return a page with a section for each table, in the order of their first use."""
     definitions = schema.get("$defs", {})
     tables = [schema]
@@ -84,9 +85,12 @@ def render_page(name: str, schema: Schema) -> str:
     first_titles: dict[str, str] = {}  # For each row, the first table that has it.
     for table in tables:
         parts.append(f"{'#' if table is schema else '##'} {table['title']}\n")
-        parts += [f"{table['description']}\n"] if "description" in table else []
-        parts += [_INTRODUCTION.format(name=name)] if table is schema else []
-        parts += _render_keys(table, definitions, first_titles)
+        body = [f"{table['description']}\n"] if "description" in table else []
+        body += [_INTRODUCTION.format(name=name)] if table is schema else []
+        body += _render_keys(table, definitions, first_titles)
+        if (page := first_pages.setdefault("".join(body), name)) != name:
+            body = [f"As in {_link_table(table['title'], f'{page}.md')}.\n"]
+        parts += body
         for reference in _list_references(table["properties"], definitions):
             if reference not in tables:
                 tables.append(reference)
@@ -121,9 +125,9 @@ def _render_keys(table: Schema, definitions: Schema, first_titles: dict[str, str
         yield f"As in {_link_table(title)}: {', '.join(f'`{key}`' for key in keys)}.\n"
 
 
-def _link_table(title: str) -> str:
+def _link_table(title: str, page: str = "") -> str:
     anchor = "".join(char for char in title.lower() if char.isalnum() or char in " _-")
-    return f"[{title}](#{anchor.replace(' ', '-')})"
+    return f"[{title}]({page}#{anchor.replace(' ', '-')})"
 
 
 def _render_rows(table: Schema, definitions: Schema) -> Iterator[tuple[str, str]]:
