@@ -13,9 +13,9 @@ from peer.agents.files import save_files_to_inputs
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.request_summaries import RequestSummary, format_time
 from peer.agents.requests import relay
-from peer.agents.requests.board import MIN_PREFIX_CHARS, find_request, list_kinds
+from peer.agents.requests.board import MIN_PREFIX_CHARS, find_request
 from peer.agents.requests.kinds import Order, Reading
-from peer.agents.requests.orders import give_order, update_order
+from peer.agents.requests.orders import give_order, list_kinds, update_order
 from peer.agents.status import open_local_agents
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name

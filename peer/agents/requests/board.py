@@ -8,10 +8,9 @@ sees its own requests, and the state of those that it has started.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
-from typing import Any
 
 from peer.agents.assignments.listings import is_visible
 from peer.agents.assignments.steps import is_with_agent
@@ -26,7 +25,7 @@ from peer.agents.request_summaries import (
     summarize_assignment,
     summarize_requests,
 )
-from peer.agents.requests.kinds import Board, Order, Reading, Selection, WorkKind
+from peer.agents.requests.kinds import Board, Selection, WorkKind
 from peer.agents.requests.listings import add_listed_tasks
 from peer.agents.requests.records import TeamRecords
 from peer.agents.requests.relay import describe_orders
@@ -51,13 +50,11 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import build_classifier
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
-from soma_protocol.messages import Control
 from soma_protocol.records import replace
 
-__all__ = ["Board", "RequestSummary", "Wait", "find_request", "list_kinds", "load_board"]
+__all__ = ["Board", "RequestSummary", "Wait", "find_request", "load_board"]
 
 MIN_PREFIX_CHARS = 4
-_LOG_LINE_CHARS = 400
 _MAX_GENERATIONS = 24
 
 
@@ -110,69 +107,33 @@ def find_request(viewer: LocalPeer, prefix: str) -> RequestSummary:
     return min(matches, key=lambda request: request.state in FINISHED_STATES)
 
 
-def list_kinds() -> dict[KindName, WorkKind]:
-    """Return the kinds of work that this machine can hold, by name."""
-    return {each.kind: each for each in (RequestKind(), *list_hooks(WorkKind))}
-
-
 def _list_work(viewer: LocalPeer, selection: Selection, only: KindName | None = None) -> Board:
     """Return the selected work of all machines, with each agent's task under its request."""
-    kinds = [each for name, each in list_kinds().items() if only in (None, name)]
-    boards = [each.list(viewer, selection) for each in kinds]
+    listers = {"request": list_requests} | {each.kind: each.list for each in list_hooks(WorkKind)}
+    boards = [each(viewer, selection) for kind, each in listers.items() if only in (None, kind)]
     board = Board(
         [row for each in boards for row in each.requests],
         [gap for each in boards for gap in each.gaps],
     )
-    rows, gaps = board if only == RequestKind.kind else add_listed_tasks(viewer, board, selection)
-    if any(row.kind != RequestKind.kind and row.agent for row in rows):
+    rows, gaps = board if only == "request" else add_listed_tasks(viewer, board, selection)
+    if any(row.kind != "request" and row.agent for row in rows):
         with _open_view(viewer) as view:
             rows = view.attach_to_requests(rows)
-    task_ids = [row.id for row in rows if row.kind != RequestKind.kind]
+    task_ids = [row.id for row in rows if row.kind != "request"]
     if ordered_ids := viewer.home[SummaryStore].list_ordered_ids(task_ids):
         rows = [describe_orders(viewer, row) if row.id in ordered_ids else row for row in rows]
     return Board(rows, gaps)
 
 
-class RequestKind(WorkKind):
-    """The requests of the user's agents. Those of other machines are read from their copies."""
-
-    kind = "request"
-
-    def list(self, viewer: LocalPeer, selection: Selection) -> Board:
-        """Return the selected requests that the viewer may see."""
-        with _open_view(viewer) as view:
-            if selection.prefixes:
-                rows = [row for each in selection.prefixes for row in _match_requests(view, each)]
-            else:
-                rows = _list_requests(view, include_finished=selection.since_ms is not None)
-            gaps = [text for name, text in view.gaps.items() if selection.agent in ("", name)]
-            return Board(view.complete(rows), gaps)
-
-    def read(self, viewer: LocalPeer, id: str, part: str, options: Mapping[str, Any]) -> Reading:
-        """Return the steps of a request as its log. Its row and its trace are its `show`."""
-        from peer.agents.requests.tree import trace_request  # noqa: PLC0415 - it needs the board
-
-        if part == "show":
-            return Reading((), {})
-        if part == "diff" or is_agent_home(viewer.home):
-            raise UsageError(f"request {id[:8]} has no {part}", f"see `peer request show {id[:8]}`")
-        trace = trace_request(viewer, id)
-        spans = trace.root.walk() if trace else ()
-        steps = (f"{each.title}: {each.text or each.result}" for each in spans)
-        lines = [one_line(step, _LOG_LINE_CHARS) for step in steps][-options.get("lines", 0) :]
-        return Reading(lines, {"lines": lines})
-
-    def order(
-        self,
-        viewer: LocalPeer,
-        row: RequestSummary,
-        order: Control,
-        in_transaction: Callable[[], None] = lambda: None,
-    ) -> Order:
-        """Give an order to the request's agent or requester."""
-        from peer.agents.requests.orders import order_request  # noqa: PLC0415 - likewise
-
-        return order_request(viewer, row, order)
+def list_requests(viewer: LocalPeer, selection: Selection) -> Board:
+    """Return the selected requests that the viewer may see."""
+    with _open_view(viewer) as view:
+        if selection.prefixes:
+            rows = [row for each in selection.prefixes for row in _match_requests(view, each)]
+        else:
+            rows = _list_requests(view, include_finished=selection.since_ms is not None)
+        gaps = [text for name, text in view.gaps.items() if selection.agent in ("", name)]
+        return Board(view.complete(rows), gaps)
 
 
 def _list_requests(view: _View, *, include_finished: bool) -> list[RequestSummary]:
@@ -457,7 +418,7 @@ class _View:
         sight = load_callers_sight(self._viewer) if self._is_agent else None
         attached = []
         for row in rows:
-            if row.kind == RequestKind.kind or not row.agent or row.parent:
+            if row.kind == "request" or not row.agent or row.parent:
                 attached.append(row)
             elif sight is None or row.id in sight.ids:
                 find = partial(_find_awaiting_request, row)

@@ -7,19 +7,20 @@ another machine's task goes through `peer.agents.requests.relay`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from typing import Any
 
 from peer.agents.assignments.answers import list_received_answer
 from peer.agents.assignments.steps import control_assignment, withdraw
 from peer.agents.journal.replay import find_calling_turn
-from peer.agents.request_summaries import RequestSummary
+from peer.agents.request_summaries import KindName, RequestSummary
 from peer.agents.requests import relay
-from peer.agents.requests.board import RequestKind, find_holder, find_request, list_kinds
-from peer.agents.requests.kinds import Order
+from peer.agents.requests.board import find_holder, find_request, list_requests
+from peer.agents.requests.kinds import Board, Order, Reading, Selection, WorkKind
 from peer.agents.requests.records import list_own_agents
 from peer.agents.requests.signals import follow_assignments
+from peer.agents.requests.tree import trace_request
 from peer.agents.runner.control import control_request
 from peer.agents.status import open_local_agents
 from peer.agents.turns.causes import collect_causes
@@ -33,13 +34,54 @@ from peer.bus.mail.replies import send_reply
 from peer.bus.mail.send import Sent, send_items
 from peer.bus.mail.sender import find_message
 from peer.home.agent_facts import is_agent_home
+from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.home.validation import validate_text
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import list_own_machines
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Control, ControlAction, ControlResult, Question
 from soma_protocol.page import ALL
+
+_LOG_LINE_CHARS = 400
+
+
+class RequestKind(WorkKind):
+    """The requests of the user's agents. Those of other machines are read from their copies."""
+
+    kind = "request"
+
+    def list(self, viewer: LocalPeer, selection: Selection) -> Board:
+        """Return the selected requests that the viewer may see."""
+        return list_requests(viewer, selection)
+
+    def read(self, viewer: LocalPeer, id: str, part: str, options: Mapping[str, Any]) -> Reading:
+        """Return the steps of a request as its log. Its row and its trace are its `show`."""
+        if part == "show":
+            return Reading((), {})
+        if part == "diff" or is_agent_home(viewer.home):
+            raise UsageError(f"request {id[:8]} has no {part}", f"see `peer request show {id[:8]}`")
+        trace = trace_request(viewer, id)
+        spans = trace.root.walk() if trace else ()
+        steps = (f"{each.title}: {each.text or each.result}" for each in spans)
+        lines = [one_line(step, _LOG_LINE_CHARS) for step in steps][-options.get("lines", 0) :]
+        return Reading(lines, {"lines": lines})
+
+    def order(
+        self,
+        viewer: LocalPeer,
+        row: RequestSummary,
+        order: Control,
+        in_transaction: Callable[[], None] = lambda: None,
+    ) -> Order:
+        """Give an order to the request's agent or requester."""
+        return _order_request(viewer, row, order)
+
+
+def list_kinds() -> dict[KindName, WorkKind]:
+    """Return the kinds of work that this machine can hold, by name."""
+    return {each.kind: each for each in (RequestKind(), *list_hooks(WorkKind))}
 
 
 def give_order(
@@ -78,7 +120,7 @@ def give_order(
     return list_kinds()[row.kind].order(viewer, row, order)
 
 
-def order_request(viewer: LocalPeer, request: RequestSummary, order: Control) -> Order:
+def _order_request(viewer: LocalPeer, request: RequestSummary, order: Control) -> Order:
     """Do the work of `give_order` for a request. An order with a text is a reply to it."""
     if order.action in ("cancel", "retry"):
         return _control_request(viewer, request, order.action)

@@ -24,10 +24,9 @@ from peer.coding.tasks.syncing import await_saved_work
 from peer.coding.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.coding.tasks.task_secrets import open_detector
 from peer.coding.tasks.transfer.live_output import request_output
-from peer.coding.tasks.turns.task_records import get_own_task, list_own_tasks
-from peer.coding.tasks.turns.tasks import describe_result, may_read_task
-from peer.coding.tasks.views.models import TaskSummary
-from peer.coding.tasks.views.tasks import summarize_task
+from peer.coding.tasks.turns.task_records import get_own_task
+from peer.coding.tasks.turns.tasks import may_read_task
+from peer.coding.tasks.views.agents_tasks import summarize_for_agent
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_PROGRAM, Caller
 from peer.home.local_peer import LocalPeer
@@ -79,22 +78,8 @@ def _mask(value: Any, mask: Callable[[str], str]) -> Any:
     return mask(value) if isinstance(value, str) else value
 
 
-def list_agents_tasks(agent: LocalPeer) -> list[TaskSummary]:
-    """Return the tasks that an agent has started, newest first."""
-    with open_host(agent) as host:
-        return [_summarize(agent, host, task) for task in list_own_tasks(agent, host)]
-
-
-def _summarize(agent: LocalPeer, host: LocalPeer, task: Task) -> TaskSummary:
-    """Return a task, with its result or the reason for its state as `details["outcome"]`."""
-    details = {"outcome": describe_result(agent, host, task)}
-    if not may_read_task(agent, host, task):
-        task = task._replace(result=None, question=None, reason="")
-    return summarize_task(host, task, details)
-
-
 def _show_to_agent(agent: LocalPeer, host: LocalPeer, task: Task) -> Reading:
-    summary = _summarize(agent, host, task)
+    summary = summarize_for_agent(agent, host, task)
     names = task.result_metadata.files if may_read_task(agent, host, task) else ()
     paths = [os.path.join(get_task_dir(host, task.id), RESULT_DIR, name) for name in names]
     lines = (summary.details["outcome"] or task.text).splitlines()

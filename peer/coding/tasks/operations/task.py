@@ -80,7 +80,7 @@ def list_tasks(
         limit: Maximum number of tasks.
     """
     if is_agent_home(peer.home):
-        from peer.coding.tasks.reading import list_agents_tasks
+        from peer.coding.tasks.views.agents_tasks import list_agents_tasks
 
         own = [
             task
