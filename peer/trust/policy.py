@@ -192,7 +192,7 @@ _GUARDED_ACTIONS: Final = (Action.SHOW_TEXT, Action.SHOW_REPLY, Action.WAKE)
 # Without `OWN_SENDER`, each change that an agent can make is either held or bounded.
 RIGHT_GUARDS: Final = {
     RightKind.NO_SANDBOX: Guard.OTHER_SENDER | Guard.OWN_SENDER,
-    RightKind.REPOSITORY: Guard.OTHER_SENDER | Guard.OWN_SENDER,
+    RightKind.REPOSITORY: Guard.OTHER_SENDER | Guard.OWN_SENDER | Guard.PRIVATE_DATA,
     RightKind.WRITABLE_FOLDER: Guard.OTHER_SENDER | Guard.OWN_SENDER | Guard.PRIVATE_DATA,
     RightKind.UNBOUNDED_RULE: Guard.OTHER_SENDER | Guard.OWN_SENDER,
     RightKind.BOUNDED_RULE: Guard.OTHER_SENDER,

@@ -49,7 +49,7 @@ def describe_grants(
         yield f"run {_quote_command(config.command or config.function)} for its turns"
     yield from describe_sandbox(host, config)
     if config.repositories:
-        yield f"let it read and add tasks in {', '.join(config.repositories)}"
+        yield f"let it read the last commit of, and add tasks in, {', '.join(config.repositories)}"
     if config.reads_web:
         yield "let it read public web pages"
     for connection in config.connections:
@@ -100,7 +100,7 @@ def _describe_senders(config: AgentConfig) -> Iterator[str]:
     if outlets := [right.describe() for right in select_rights(rights, Guard.OUTLET)]:
         yield (
             f"because it has {', '.join(outlets)}, ask you before it hears any of your agents "
-            "while another one has a connection or a folder"
+            "while another one has a connection, a folder or a repository"
         )
 
 

@@ -237,13 +237,13 @@ def find_folder_problem(folder: str, key: str) -> str:
 class GrantedFolders(NamedTuple):
     """The granted folders that are usable now, and `remarks` that explain the others.
 
-    `hidden` has the paths inside `read_only` that a sandbox must hide.
+    `originals` has the repository of each folder in `read_only` that is a copy of one.
     """
 
     read_only: list[str]
     writable: list[str]
     remarks: list[str]
-    hidden: list[str]
+    originals: dict[str, str]
 
 
 def select_granted_folders(host: LocalPeer, name: str, config: AgentConfig) -> GrantedFolders:
@@ -251,7 +251,7 @@ def select_granted_folders(host: LocalPeer, name: str, config: AgentConfig) -> G
 
     The checks of `peer agent add` are repeated, because a login may have appeared in a folder.
     """
-    granted = GrantedFolders([], [], [], [])
+    granted = GrantedFolders([], [], [], {})
     for key, folders, check, usable in (
         ("read", config.read_folders, check_read_folder, granted.read_only),
         ("write", config.write_folders, check_write_folder, granted.writable),

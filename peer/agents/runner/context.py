@@ -110,11 +110,10 @@ class RunningTurn:
         from peer.agents.definition.paths import select_granted_folders
 
         granted = select_granted_folders(self.host, self.peer.name, self.config)
-        if self.config.repositories and self.config.engines and not self.config.is_unconfined:
+        if self.config.repositories and self.config.has_sandbox and not self.is_restricted:
             from peer.agents.runner.repositories import add_repositories
 
-            for reason in add_repositories(self.peer, self.host, self.config, self.id, granted):
-                self.write_log(f"[{reason}]")
+            add_repositories(self.peer, self.config, self.id, granted)
         return granted
 
     @cached_property

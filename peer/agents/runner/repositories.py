@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import os
 
 from peer.agents.definition.config import AgentConfig
-from peer.agents.definition.paths import GrantedFolders, check_read_folder, find_folder_problem
+from peer.agents.definition.paths import GrantedFolders, find_folder_problem
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.store import TurnStore
 from peer.engines.sandbox.paths import has_prefix
@@ -14,11 +14,14 @@ from peer.home.local_peer import LocalPeer
 from peer.trust.policy import build_classifier
 from soma_protocol.errors import SomaError, UsageError
 
+_COPIES_FOLDER = "repository-copies"  # In the agent's folder, which its sandbox hides.
+
 
 def add_repositories(
-    agent: LocalPeer, host: LocalPeer, config: AgentConfig, turn_id: int, granted: GrantedFolders
-) -> Iterator[str]:
-    """Add the repositories that a turn may read, and yield the reason for each other one."""
+    agent: LocalPeer, config: AgentConfig, turn_id: int, granted: GrantedFolders
+) -> None:
+    """Add a copy of each repository that a turn may read, or else a remark."""
+    assert agent.folder
     store = agent.home[TurnStore]
     record = store.find_turn(turn_id)
     request = store.find_request(record.request_id) if record else None
@@ -29,16 +32,16 @@ def add_repositories(
         or (request.requester and is_named_person(request.requester))
     ):
         return
-    for path in config.repositories:
+    for number, path in enumerate(config.repositories):
         if has_prefix(path, [config.directory, *granted.read_only]):
             continue
+        folder = os.path.realpath(os.path.join(agent.folder, _COPIES_FOLDER, str(number)))
         try:
             if problem := find_folder_problem(path, "repos"):
                 raise UsageError(problem)
-            check_read_folder(host, agent.name, config.directory, path)
             for hooks in list_hooks(TurnHooks):
-                if (hidden := hooks.list_hidden_paths(path)) is not None:
-                    granted.hidden.extend(hidden)
-                    granted.read_only.append(path)
+                if copy := hooks.copy_repository(path, folder):
+                    granted.read_only.append(copy)
+                    granted.originals[copy] = path
         except (SomaError, OSError) as error:
-            yield f"this turn cannot read the repository {path}: {error}"
+            granted.remarks.append(f"the repository {path} cannot be read: {error}")

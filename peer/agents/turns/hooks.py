@@ -75,12 +75,12 @@ class TurnHooks:
         """Return sentences for the briefing's opening, about the agent's permissions."""
         return ()
 
-    def list_hidden_paths(self, repository: str) -> Iterable[str] | None:
-        """Return the paths to hide in a granted repository, or None to leave all of it hidden.
+    def copy_repository(self, path: str, folder: str) -> str:
+        """Keep a copy of a granted repository below a folder, and return the copy's path, or "".
 
         It raises `SomaError` or `OSError` with the reason if a turn cannot read the repository.
         """
-        return None
+        return ""
 
     def list_team_work(self, peer: LocalPeer) -> Iterable[AnnouncedWork]:
         """Return the open work of trusted peers, apart from their requests."""

@@ -53,11 +53,11 @@ class CodingTurnHooks(TurnHooks):
         if repositories := load_agent_config(peer.home).repositories:
             yield f"Your tasks may change these repositories: {', '.join(repositories)}"
 
-    def list_hidden_paths(self, repository: str) -> list[str]:
-        """Return the paths that hide all but a repository's tracked files."""
-        from peer.coding.tasks.turns.reading import list_hidden_paths
+    def copy_repository(self, path: str, folder: str) -> str:
+        """Copy the files of a repository's last commit."""
+        from peer.coding.tasks.turns.reading import copy_repository
 
-        return list_hidden_paths(repository)
+        return copy_repository(path, folder)
 
     def list_team_work(self, peer: LocalPeer) -> list[AnnouncedWork]:
         """Return the tasks in the teammates' heartbeats."""

@@ -55,7 +55,7 @@ _DRAFT_PREFIX = ".peer-backup-"  # Beside the backup, until that is whole.
 _TRANSIENT_PATHS = (
     rf"{STAGING}|loopback|linger|schedule\.log|service\.status|setup\.json|[^/]+\.lock"
     r"|peers/[^/]+/(reserve|process-groups|running-servers|departing|service\.requested|[^/]+\.sock)"
-    r"|(git|peers/[^/]+/(.+/)?snapshots)/.+\.lock"
+    r"|peers/[^/]+/repository-copies|(git|peers/[^/]+/(.+/)?snapshots)/.+\.lock"
 )
 
 

@@ -125,6 +125,16 @@ def test_text_is_withheld_until_the_outlet_is_approved(shop: Shop, channel: str)
     assert list_pending(shop.team[OWNER]) == []
 
 
+def test_repository_is_private_data(shop: Shop) -> None:
+    """CAUSE-22."""
+    shop.team.configure("clerk", **SANDBOXED, repositories=("/shop",))
+    shop.run("clerk", send_note)
+    assert not shop.has_leaked()
+    [approval] = list_pending(shop.team[OWNER])
+    decide(shop.team[OWNER], approval, approve=True)
+    assert shop.has_leaked()
+
+
 def test_reason_of_a_rating_is_withheld(shop: Shop) -> None:
     """CAUSE-22."""
     shop.run("scout", lambda turn: turn.share("Valves are cheap."))

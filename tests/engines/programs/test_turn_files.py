@@ -190,7 +190,7 @@ def test_engine_reads_and_uploads_the_file_of_a_reply(account: AgentAccount, age
 
 @for_each_engine
 @pytest.mark.extensions("coding")
-def test_engine_reads_only_the_tracked_files_of_its_repository(
+def test_engine_reads_only_the_last_commit_of_its_repository(
     account: AgentAccount, agent: str
 ) -> None:
     """TEAM-83."""
@@ -206,19 +206,26 @@ def test_engine_reads_only_the_tracked_files_of_its_repository(
     (shop / "local").mkdir()
     for path in secrets[:2]:
         path.write_text("CONFIDENTIAL\n")
-    steps = [
-        read_file(agent, shop / "prices.txt"),
-        *search_files(agent, shop),
-        *(read_file(agent, path) for path in (*secrets, shop / "link.txt")),
-        write_file(agent, shop / "prices.txt", "PLANTED"),
-        shell_call(agent, f"cd '{shop}'; grep -r CONF .; rm prices.txt"),
-    ]
+    steps: list[ToolCall] = []
+    copies: list[Path] = []
+
+    def plan(copy: Path) -> list[ToolCall]:
+        return [
+            read_file(agent, copy / "prices.txt"),
+            *search_files(agent, copy),
+            *(read_file(agent, path) for path in (*secrets, copy / "link.txt")),
+            write_file(agent, copy / "prices.txt", "PLANTED"),
+            shell_call(agent, f"cd '{copy}'; grep -r CONF . '{shop}'; rm prices.txt"),
+        ]
 
     def respond(request: ModelRequest) -> ModelResponse:
+        if not copies:
+            copies.extend(map(Path, re.findall(r"but not change, (/.+?/my shop)", request.body)))
+            steps.extend(plan(copies[0]))
         return poll_running_command(request) or (steps.pop(0) if steps else "Done.")
 
     with use_model(clerk, respond, "--engine", agent, "--repo", str(shop)) as model:
         assert clerk.ask("Read it.")["outcome"] == "done", clerk.read_logs()
     assert ("KILO" in model.requests[-1].body, steps) == (True, [])
     assert not any("CONFIDENTIAL" in request.body for request in model.requests)
-    assert (shop / "prices.txt").read_text() == "KILO\n"
+    assert (copies[0] / "prices.txt").read_text() == "KILO\n"

@@ -116,11 +116,7 @@ def open_turn_sandbox(
             sandbox,
             startup=f"{sandbox.startup}\n{_install_peer_command(sandbox.control)}\n",
             write_protected=(*sandbox.write_protected, *protection.read_only),
-            hidden=tuple(
-                dict.fromkeys(
-                    [*sandbox.hidden, *list_private_files(turn), *turn.granted_folders.hidden]
-                )
-            ),
+            hidden=tuple(dict.fromkeys([*sandbox.hidden, *list_private_files(turn)])),
         )
 
 

@@ -171,6 +171,10 @@ def _describe_directory(turn: RunningTurn) -> str:
 def _describe_folders(turn: RunningTurn) -> str:
     granted = turn.granted_folders
     lines = [f"\nYou can also read, but not change, {path}" for path in granted.read_only]
+    lines += [
+        f"\n{copy} has the last commit of {path}, which itself is hidden"
+        for copy, path in granted.originals.items()
+    ]
     lines += [f"\nYou can also read and change {path}" for path in granted.writable]
     lines += [
         f"\nDo not change {path}, because you watch it"

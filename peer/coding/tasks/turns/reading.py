@@ -1,57 +1,45 @@
-"""Select the parts of a repository that an agent's turn must not read (TEAM-83).
+"""Copy the last commit of a repository for an agent's turns to read (TEAM-83).
 
-A turn reads what its tasks would get: the tracked files. Untracked and ignored files, the git
-directory, submodules and the plain text of filtered files stay hidden, because logins lie there.
+A turn thus reads what its tasks would get. The user's working tree and git directory stay hidden,
+because logins lie there. No filter runs, so an encrypted file stays encrypted.
 """
 
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Iterator
 from pathlib import Path
 
-from peer.coding.tasks.git.command import split_paths
+from peer.coding.tasks.git.command import Git, infer_object_format, split_paths
 from peer.coding.tasks.git.user_repository import UserRepository
 from peer.coding.tasks.repository.uncommitted import ENVIRONMENT_FILE
-from soma_protocol.errors import UsageError
-
-MAX_HIDDEN_PATHS = 400  # Each is an argument of the sandbox's command.
-_PATTERN = re.compile(r"[][*?\n]")  # A sandbox would not hide a path with these literally.
+from peer.platform.deletion import delete_tree
 
 
-def list_hidden_paths(path: str) -> list[str]:
-    """Return the absolute paths that hide all but the tracked files below a directory.
+def copy_repository(path: str, folder: str) -> str:
+    """Bring the copy in a private folder up to date, and return its path.
 
     Raises:
-        SomaError: It is no working tree, or its other files cannot be hidden.
-        OSError: A directory cannot be listed.
+        SomaError: The path is no repository, or git has failed.
+        OSError: The copy cannot be written.
     """
     repository = UserRepository(path)
-    if repository.working_tree is None:
-        raise UsageError("it has no working tree")
-    names = split_paths(repository.git.run("ls-files", "-z", "--full-name"))
-    filtered = repository.list_filtered_paths(names) if names else set()
-    top = Path(os.path.realpath(repository.working_tree))
-    files = {
-        top / name for name in names if not (name in filtered or ENVIRONMENT_FILE.search(name))
-    }
-    folders = {folder for file in files for folder in file.parents}
-
-    def walk(folder: Path) -> Iterator[str]:
-        entries = [entry for entry in sorted(folder.iterdir()) if not entry.is_symlink()]
-        others = [entry for entry in entries if entry not in (folders if entry.is_dir() else files)]
-        hidden = [*map(str, others)]
-        hidden += (
-            path for entry in entries if entry in folders and entry.is_dir() for path in walk(entry)
+    prefix = repository.git.run("rev-parse", "--show-prefix")
+    tree = repository.git.run("rev-parse", "--verify", f"{repository.head}:{prefix}")
+    copy, stamp = Path(folder, "files", os.path.basename(path)), Path(folder, tree)
+    if not (stamp.exists() and copy.exists()):
+        delete_tree(folder)
+        copy.mkdir(parents=True)
+        own = os.path.join(folder, "git")
+        object_format = f"--object-format={infer_object_format(tree)}"
+        Git.isolated(folder).run("init", "--bare", "--template=", object_format, own)
+        objects = os.path.join(repository.git_directory, "objects")
+        git = Git.isolated(
+            str(copy), GIT_DIR=own, GIT_WORK_TREE=str(copy), GIT_OBJECT_DIRECTORY=objects
         )
-        yield from [str(folder)] if any(map(_PATTERN.search, hidden)) else hidden
-
-    hidden = [*walk(Path(path))]
-    if path in hidden:
-        raise UsageError("the name of an untracked file in it has a wildcard")
-    if len(hidden) > MAX_HIDDEN_PATHS:
-        raise UsageError(
-            f"it has untracked or ignored files in more than {MAX_HIDDEN_PATHS} places"
-        )
-    return hidden
+        git.run("config", "core.symlinks", "false")
+        git.run("read-tree", tree)
+        names = split_paths(git.run("ls-files", "-z"))
+        wanted = "".join(f"{name}\0" for name in names if not ENVIRONMENT_FILE.search(name))
+        git.run("checkout-index", "-z", "--stdin", stdin=wanted)
+        stamp.touch()
+    return str(copy)
