@@ -75,6 +75,25 @@ def test_project_is_refused_for_another_user_or_with_an_invalid_name(shop: Shop)
     assert colleague("inbox", "--json").json == []
 
 
+@pytest.mark.parametrize("options", [(), ("--open",)])
+def test_waiting_question_with_a_project_passes_over_a_new_colleague(shop: Shop, options) -> None:
+    """SPEND-4."""
+    colleague = shop.laptop.invite("ben")
+    shop.laptop("squad", "add", "crew", "kay", "books")
+    shop.server("agent", "pause", "books")
+    shop.sync()
+    shop.laptop("send", "crew", "Sell.", "--kind", "question", "--project", "acme", *options)
+    shop.laptop("squad", "add", "crew", "ben")
+    shop.laptop("squad", "remove", "crew", "books")
+    for _ in range(2):
+        colleague("tick")
+        shop.sync()
+    [row] = shop.laptop("request", "list", "--json").json
+    assert (row["state"], "because it has a project" in row["reason"]) == ("queued", True), row
+    colleague("tick")
+    assert colleague("request", "list", "--json").json == []
+
+
 @pytest.mark.parametrize(("named", "booked"), [("acme", "acme"), ("", "birch")])
 def test_children_inherit_the_project_of_the_request_or_of_its_agent(
     make_team, named: str, booked: str

@@ -18,6 +18,7 @@ from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.escalations import compose_automatic
 from peer.trust.governance.squads import list_squad_addressees
 from peer.trust.policy import Action, build_classifier
+from soma_protocol import canonical
 from soma_protocol.messages import Body, Listing, Question
 from soma_protocol.page import ALL
 
@@ -29,9 +30,23 @@ def list_addressees(peer: LocalPeer, target: str) -> list[str]:
     return [address for address in trusted if address in members]
 
 
+def has_project(peer: LocalPeer, assignment: Assignment) -> bool:
+    """Return whether the question of one of the local peer's assignments names a project."""
+    message = find_message(peer, assignment.id)
+    return bool(message and canonical.decode(message.data)["body"].get("project"))
+
+
+def list_candidates(peer: LocalPeer, assignment: Assignment) -> list[str]:
+    """Return the addressees that may get a question. A project stays with its user (SPEND-4)."""
+    addressees = list_addressees(peer, assignment.target)
+    if has_project(peer, assignment):
+        return list(filter(build_classifier(peer).has_same_user, addressees))
+    return addressees
+
+
 def list_claimants(peer: LocalPeer, assignment: Assignment) -> list[str]:
     """Return the full addresses of the peers that may claim one of the local peer's offers."""
-    addressees = list_addressees(peer, assignment.target) if assignment.is_offer else []
+    addressees = list_candidates(peer, assignment) if assignment.is_offer else []
     return [address for address in addressees if _may_list(peer, address)]
 
 

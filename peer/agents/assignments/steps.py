@@ -21,7 +21,8 @@ from collections.abc import Callable, Mapping
 
 from peer.agents.assignments import answers, dependencies
 from peer.agents.assignments.listings import (
-    list_addressees,
+    has_project,
+    list_candidates,
     list_claimants,
     queue_automatic,
     send_listings,
@@ -57,6 +58,7 @@ from soma_protocol.messages import ControlResult, Note, Question, Signal, Signal
 KEPT_DAYS = 90
 _LEADS_ADVICE = "If it stays silent, the lead is told, and can give the step to another agent."
 SILENT_PROBLEM = "silent_assignee"
+_OWN_ONLY = "; only your own peers count, because it has a project"
 _LISTED_FIELDS = ("state", "assignee", "reason")
 
 
@@ -192,13 +194,14 @@ def _choose_member(peer: LocalPeer, assignment: Assignment) -> Assignment:
         return assign(peer, assignment, members[0])._replace(is_movable=_is_agent(peer, members[0]))
     other = "other " if assignment.tried else ""
     reason = f"no {other}member of {assignment.target} is live, trusted and not paused"
-    return assignment._replace(reason=reason)
+    return assignment._replace(reason=reason + _OWN_ONLY * has_project(peer, assignment))
 
 
 def _await_claim(peer: LocalPeer, assignment: Assignment) -> Assignment:
     reason = "it is offered, and nobody has taken it yet"
     if not list_claimants(peer, assignment):
         reason = "it is offered, but no trusted member may take it yet"
+        reason += _OWN_ONLY * has_project(peer, assignment)
     return _check_doubt(peer, assignment) or assignment._replace(reason=reason)
 
 
@@ -214,7 +217,7 @@ def _check_doubt(peer: LocalPeer, assignment: Assignment) -> Assignment | None:
 
 def _rank_live_members(peer: LocalPeer, assignment: Assignment) -> list[str]:
     """Return the full addresses of the members that could get a question now, the best first."""
-    members = list_addressees(peer, assignment.target)
+    members = list_candidates(peer, assignment)
     agents = [address for address in members if _is_agent(peer, address)]
     if agents:  # The machines in a squad of agents are there for trust, and may have no reader.
         members = agents
