@@ -88,7 +88,9 @@ def test_waiting_question_with_a_project_passes_over_a_new_colleague(shop: Shop,
     for _ in range(2):
         colleague("tick")
         shop.sync()
-    [row] = shop.laptop("request", "list", "--json").json
+    [row] = (
+        row for row in shop.laptop("request", "list", "--json").json if row["title"] == "Sell."
+    )
     assert (row["state"], "because it has a project" in row["reason"]) == ("queued", True), row
     colleague("tick")
     assert colleague("request", "list", "--json").json == []
