@@ -2,6 +2,7 @@
 
 The CI jobs that test the project come first. Manifests provide the commands for the languages and
 directories that those jobs do not test, and the setup of a job that installs nothing itself.
+The commands of a manifest at the top also remain if one of its parts has only unusable jobs.
 For each language, the first row of the table that has a marker file and finds tests applies. If the
 top directory has none, its subdirectories are examined, as in a repository with `backend` and
 `frontend`. The last resort is `make test`.
@@ -68,11 +69,12 @@ class _Plan(NamedTuple):
     tested: Collection[str]  # The directories in which it tests.
 
 
-def detect_commands(project: Project) -> Detection:
+def detect_commands(project: Project, *, with_ci: bool = True) -> Detection:
     """Return the commands with which a project's CI, or else its tools, run tests."""
     guesses = _plan_manifests(project)
-    jobs, omissions = choose_jobs(project)
+    jobs, omissions, untested = choose_jobs(project) if with_ci else ([], [], set())
     plans = _plan_jobs(project, jobs, guesses)
+    plans += [each for each in guesses if not each.directory and untested & {*each.languages}]
     setup, check = _join_plans(plans)
     if jobs and not _is_presentable(re.sub("[\n\t]", " ", setup + check)):
         omissions += [Omission("ci_job", jobs[0].name, "its commands are too long or unprintable")]
@@ -113,7 +115,7 @@ def _plan_jobs(project: Project, jobs: Sequence[JobPlan], guesses: Sequence[_Pla
             for guess in guesses
             if not (job.languages and guess.languages) or job.languages & {*guess.languages}
             if not guess.directory
-            or {"", guess.directory} & {name.split("/")[0] for name in job.directories}
+            or {"", guess.directory} & {name.split("/")[0] for name in job.parts}
         ]
         remaining = [guess for guess in remaining if guess not in replaced]
         setups = [] if job.installs else replaced

@@ -360,6 +360,20 @@ def test_unusable_job_gives_way_to_the_manifests_with_a_reason(job, reason):
     assert [reason in each.reason for each in detection.omissions] == [True]
 
 
+@pytest.mark.parametrize("top", [{}, {"package.json": '{"workspaces": ["api", "web"]}'}])
+@pytest.mark.parametrize("command", ["cd {} && npm test", "npm test --prefix ./{}"])
+@pytest.mark.parametrize("unusable", ["web", "api"])
+def test_member_with_only_an_unusable_job_keeps_the_tests_of_its_manifest(top, command, unusable):
+    jobs = {
+        "one": write_job("npm ci", command.format("api")),
+        "two": write_job("npm ci", command.format(unusable), environment="a"),
+    }
+    check = detect(move("api", PACKAGE) | move("web", PACKAGE) | top | write_workflow(jobs))[1]
+    assert command.format("api") in check
+    assert ("--workspaces" in check) == bool(top and unusable == "web")
+    assert ("(cd web && npm test)" in check) == (not top)
+
+
 @pytest.mark.parametrize(
     "workflow",
     [

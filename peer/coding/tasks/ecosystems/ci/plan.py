@@ -10,15 +10,17 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from functools import cache
-from itertools import groupby
+from itertools import groupby, product
+from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from peer.coding.tasks.ecosystems import node, python
 from peer.coding.tasks.ecosystems.ci.commands import Command, list_commands, match_purpose
 from peer.coding.tasks.ecosystems.ci.jobs import WORKSPACE, Job, list_jobs
 from peer.coding.tasks.ecosystems.project import AUXILIARY, Commands, Project
+from peer.coding.tasks.ecosystems.table import ECOSYSTEMS
 from peer.engines.omissions import Omission
 from peer.home.text import one_line
 from peer.platform.shell import quote_posix
@@ -52,6 +54,7 @@ class JobPlan(NamedTuple):
         name: The job's name for users.
         languages: The languages whose programs it uses.
         directories: The directories in which it tests.
+        parts: The packages that its tests name, or else those directories.
         installs: Its commands that install dependencies.
         checks: Its commands that build and test.
     """
@@ -59,14 +62,22 @@ class JobPlan(NamedTuple):
     name: str
     languages: frozenset[str]
     directories: frozenset[str]
+    parts: frozenset[str]
     installs: tuple[Command, ...]
     checks: tuple[Command, ...]
 
 
-def choose_jobs(project: Project) -> tuple[list[JobPlan], list[Omission]]:
-    """Return the jobs to run, and the reasons why other jobs with tests cannot run here."""
+def choose_jobs(project: Project) -> tuple[list[JobPlan], list[Omission], set[str]]:
+    """Choose among the jobs with tests.
+
+    Returns:
+        The jobs to run, the reasons why others cannot run here, and the languages with a part that
+        only those others test.
+    """
     plans, problems = [], {}
+    unusable = set[tuple[str, str]]()
     project = replace(project, read=cache(project.read))
+    packages = _list_packages(project)
     for job in {str(job): job for job in list_jobs(project)}.values():
         commands = list(list_commands(project, job.steps))
         if not any(map(_is_test, commands)):
@@ -74,12 +85,14 @@ def choose_jobs(project: Project) -> tuple[list[JobPlan], list[Omission]]:
         commands = _drop_blocked_end(commands)
         needed = commands[: _count_needed(commands)]
         found = (_find_problem(project, command, needed) for command in needed)
+        parts = _list_parts(packages, needed)
         if re.match(r"(?i)job \S*(deploy|publish|release)", job.name):
             problems[job.name] = "it publishes"
         elif problem := job.problem or next(filter(None, found), ""):
             problems[job.name] = problem
+            unusable.update(product(_list_languages(job, needed) or _LANGUAGES, parts))
         else:
-            plans.append(_plan_job(project, job, commands))
+            plans.append(_plan_job(project, job, commands, parts))
     # A job whose commands only happen to include tests is no substitute for the project's own.
     plans = [
         plan
@@ -98,7 +111,28 @@ def choose_jobs(project: Project) -> tuple[list[JobPlan], list[Omission]]:
         for name, problem in problems.items()
         if name not in names
     ]
-    return chosen, omissions
+    for plan in chosen:
+        unusable -= {
+            (language, part)
+            for language, part in unusable
+            if language in (plan.languages or _LANGUAGES)
+            and any(map(PurePosixPath(part).is_relative_to, plan.parts))
+        }
+    return chosen, omissions, {language for language, _ in unusable}
+
+
+def _list_packages(project: Project) -> set[str]:
+    markers = "|".join(re.escape(name) for row in ECOSYSTEMS for name in row.markers)
+    return set(map(posixpath.dirname, project.find(f"(?!.*test.*/).+/({markers})")))
+
+
+def _list_parts(packages: Collection[str], commands: Iterable[Command]) -> frozenset[str]:
+    parts = set[str]()
+    for command in filter(_is_test, commands):
+        words = [] if command.directory else re.findall(r"[\w.-]+", command.text)
+        named = [package for package in packages if posixpath.basename(package) in words]
+        parts.update(named or [command.directory])
+    return frozenset(parts)
 
 
 def _is_test(command: Command) -> bool:
@@ -177,7 +211,9 @@ def _find_problem(project: Project, command: Command, commands: Sequence[Command
     return ""
 
 
-def _plan_job(project: Project, job: Job, commands: Sequence[Command]) -> JobPlan:
+def _plan_job(
+    project: Project, job: Job, commands: Sequence[Command], parts: frozenset[str]
+) -> JobPlan:
     commands = [command for command in commands if not command.is_blocked]
     # A script such as `coverage` only repeats the tests that the job also runs by their name.
     tested = {each.directory for each in commands if _is_test(each) and _names_tests(each)}
@@ -197,12 +233,15 @@ def _plan_job(project: Project, job: Job, commands: Sequence[Command]) -> JobPla
     # Linters come last, so that a deliberately broken file reaches the tests.
     checks += [each for each in commands[count:] if each.purpose == "build"]
     checks += [each for each in commands if each.purpose == "lint" and _is_locked(project, each)]
-    words = {word for each in needed for word in _list_names(each)}
-    languages = _find_languages(words) or _find_languages(
-        {name for step in job.steps for name in re.findall(r"setup-(\w+)", step.action)}
-    )
+    languages = _list_languages(job, needed)
     directories = frozenset(each.directory for each in needed if _is_test(each))
-    return JobPlan(job.name, languages, directories, (*needed[:split],), (*checks,))
+    return JobPlan(job.name, languages, directories, parts, (*needed[:split],), (*checks,))
+
+
+def _list_languages(job: Job, commands: Iterable[Command]) -> frozenset[str]:
+    names = {name for each in commands for name in _list_names(each)}
+    provided = {name for step in job.steps for name in re.findall(r"setup-(\w+)", step.action)}
+    return _find_languages(names) or _find_languages(provided)
 
 
 def _list_names(command: Command) -> list[str]:
