@@ -130,3 +130,18 @@ def test_result_is_checked_as_the_workflow_of_the_users_commit_says(shop: Reposi
     check = shop.get_metadata(task)["check"]
     assert "(cd api && export LOW=0 && sh test.sh)" in check["command"]
     assert shop.reload(task).state == "done"
+
+
+@pytest.mark.parametrize("script", ["exit 1", "absent-database start"])
+def test_init_writes_the_commands_of_the_manifests_if_only_those_pass(shop, script):
+    """DETECT-1."""
+    workflow = "{on: push, jobs: {test: {steps: [run: sh db.sh, run: cargo test]}}}"
+    shop.commit_files({".github/workflows/ci.yml": workflow, "db.sh": script})
+    task = shop.add_task()
+    shop.run_until_idle("echo 1 >src/lib.rs; echo ok")
+    shown = shop.cli("task", "show", task.id, "--json", "--as", "core").json
+    assert "run `peer task init`," in shown["progress"]["remedy"]
+    result = initialize(shop).json
+    assert (result["outcome"], result["check"]) == ("passed", "cargo test")
+    assert "job test" in result["omissions"][0]["subject"]
+    assert 'check = "cargo test"' in (shop.repo / ".peer.toml").read_text()

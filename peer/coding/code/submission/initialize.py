@@ -2,7 +2,8 @@
 
 The trial uses the last commit with the working tree's `.peer.toml`, so that the user can edit the
 file and try again before committing it. Detected commands are appended even after a failed trial,
-because the file is the place to correct them. A draft is written only once it has been verified.
+because the file is the place to correct them. If those of CI fail and those of the manifests pass,
+the latter are appended. A draft is written only once it has been verified.
 """
 
 from __future__ import annotations
@@ -16,14 +17,17 @@ import tomlkit
 
 from peer.coding.code.submission.drafting import REMEDY, apply_reply, ask_agent, build_request
 from peer.coding.code.submission.trial import Trial, try_config
+from peer.coding.tasks.ecosystems.detection import detect_commands
 from peer.coding.tasks.git.user_repository import UserRepository
 from peer.coding.tasks.repository.config_rules import CONFIG_FILE
+from peer.coding.tasks.repository.detection import open_project
 from peer.coding.tasks.repository.repo_config import (
     MAX_CONFIG_BYTES,
     build_repository_config,
     sets_commands,
 )
 from peer.coding.tasks.wire.task_records import RepositoryConfig
+from peer.engines.omissions import Omission
 from peer.home.caller import require_user
 from peer.home.config.toml_source import decode_source
 from peer.home.local_peer import LocalPeer
@@ -96,7 +100,25 @@ class Initializer:
         # A tracked file that setup rewrites, such as a lock file, would be in every result.
         guarded = replace(config, check=f"git diff --stat --exit-code || exit; {config.check}")
         trial = try_config(self._peer, repository, guarded if draft else config, self._log)
+        if config.detected and trial.sandbox and trial.problems:
+            config, trial = self._try_manifests(config, trial) or (config, trial)
         return Initialization(str(self._path), "unchanged", config, trial, draft=draft)
+
+    def _try_manifests(
+        self, config: RepositoryConfig, failed: Trial
+    ) -> tuple[RepositoryConfig, Trial] | None:
+        """Return the commands of the manifests with their trial, if they differ and pass."""
+        repository = self._repository
+        guess = detect_commands(open_project(repository.git, repository.head), with_ci=False)
+        jobs = ", ".join(name for name in config.detected if name not in guess.tools)
+        if not (jobs and guess.check):
+            return None
+        self._log("--- the commands of CI have failed; trying those of the manifests")
+        config = replace(config, setup=guess.setup, check=guess.check, detected=guess.tools)
+        trial = try_config(self._peer, repository, config, self._log)
+        omission = Omission("ci_job", jobs, f"it does not pass here: {failed.problems[0]}")
+        trial = replace(trial, omissions=(omission, *trial.omissions))
+        return None if trial.problems else (config, trial)
 
     def draft_commands(self, current: Initialization, engine: str = "") -> Initialization:
         """Ask an agent to improve on a trial until a draft passes, and return the best (DRAFT-1).

@@ -10,6 +10,7 @@ CANNOT_RUN_STATUSES = (126, 127)  # From a shell: the program is not executable,
 TIMEOUT_STATUS = 124  # As reported by timeout(1).
 DRAFT_HINT = "have an agent draft .peer.toml with `peer task init --draft`"
 DRAFT_QUESTION = "Have an agent draft .peer.toml from your workflows and guides?"
+_INIT = "run `peer task init`, which writes those of your manifests to .peer.toml if they pass"
 _REBASE = "run `peer task rebase`"
 
 
@@ -23,5 +24,7 @@ def describe_remedy(peer: LocalPeer, task: Task) -> str:
         f"to start anyway: `peer task retry {task.id[:8]} --start-anyway`",
     ]
     if state.baseline == "failed" and state.config.detected:
-        steps.insert(0, f"the commands are only a guess; {DRAFT_HINT}, commit it and {_REBASE}")
+        is_from_ci = state.config.detected[0].startswith("job ")
+        fix = f"{_INIT}, or {DRAFT_HINT}" if is_from_ci else DRAFT_HINT
+        steps.insert(0, f"the commands are only a guess; {fix}, commit it and {_REBASE}")
     return "\n".join(steps)
