@@ -123,6 +123,7 @@ class RequestSummary(JsonModel):
     as_of: str | None = None
     version: int | None = None
     coordinator: str = ""
+    labels: tuple[str, ...] = ()
     attempt: int = 0
     tokens: int = 0
     is_private: bool = False
@@ -132,6 +133,11 @@ class RequestSummary(JsonModel):
     def is_finished(self) -> bool:
         """Whether it is done or cancelled. Failed work still waits for a decision."""
         return self.state in FINISHED_STATES
+
+    @property
+    def text(self) -> str:
+        """The title, under the name that a local task has for its text."""
+        return self.title
 
     @property
     def server(self) -> str:

@@ -644,6 +644,7 @@ class ListedTask:
     epoch: Epoch | None = None
     coordinator: Line | None = None
     agent: PeerName | None = None
+    labels: Topics | None = None
     attempt: Count = 0
     needs: Literal["answer", "review", "merge", "repair"] | None = None
     waits: Annotated[tuple[ListedWait, ...], AtMost(limits.dependencies_max)] = ()

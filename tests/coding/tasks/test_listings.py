@@ -87,6 +87,15 @@ def test_task_is_followed_on_the_other_machines_until_it_is_merged(night):
     assert not any(item.needs_user for item in list_action_items(laptop))
 
 
+def test_task_list_selects_the_tasks_of_other_machines_by_label(night):
+    night.run(*ALL)
+    task = add_local(night["scout"], "Explain the price.", labels=("docs",))
+    add_local(night["scout"], "Raise the price.")
+    night.run("scout", "kay", minutes=1)
+    listed = list_tasks(night["kay"], label="docs")
+    assert [(each.id, each.text) for each in listed] == [(task.id, "Explain the price.")]
+
+
 def test_coordinator_lists_a_task_while_its_holder_sleeps_and_the_newer_version_stays(night):
     """BOARD-2."""
     task = night.submit(on="scout", review=True)

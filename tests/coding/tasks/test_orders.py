@@ -6,6 +6,7 @@ import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -27,6 +28,8 @@ from soma_protocol.messages import Control, ControlAction, ControlResult
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
+from tests.support.peer_cli import make_network
+from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.network import make_squad_network
 from tests.support.tasks.submit import add_task
 
@@ -193,6 +196,20 @@ def test_caller_keeps_its_own_rights_on_the_holder(network: Network, monkeypatch
     monkeypatch.setenv("CLAUDECODE", "1")  # A session's hook runs the holder's tick.
     sync(network)
     assert get_result(network, by_user).is_applied
+
+
+def test_submitters_cancel_command_fails_until_the_coordinator_confirms(tmp_path: Path) -> None:
+    cli = make_network(tmp_path)
+    cli("squad", "add", "dev", "core", "scout")
+    cli.tick_all()
+    with open_local_peer(cli, "core") as core:
+        task = add_task(core, "Paint the shed", options=TaskOptions(on="scout"))
+    cli.tick_all()
+    pending = cli("task", "cancel", task.id, "--as", "core", "--json", code=4)
+    assert pending.json["pending_action"] == "cancel"
+    assert "waits for scout" in pending.stderr
+    cli("tick", "--as", "scout")
+    assert "is cancelled" in cli("task", "cancel", task.id, "--as", "core").stdout
 
 
 def test_bad_id_does_not_stop_the_cancellation_of_the_others(network: Network) -> None:

@@ -39,15 +39,17 @@ from peer.coding.tasks.wire.tasks import PLAN
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import require_user
 from peer.home.text import Row
+from peer.home.validation import parse_label
 from peer.interfaces.formatting.output import ID_CHARS, Verbatim, bold, sanitize_line, sanitize_text
 from peer.interfaces.operation import CallerKind, Note, Result, operation
 from peer.interfaces.parameters import Attempt, ChatMessage, Id, Param, Text
 from peer.interfaces.views.action_items import list_remote_tasks
-from soma_protocol.errors import ShareError, SomaError, UsageError
+from soma_protocol.errors import ShareError, SomaError, TimedOutError, UsageError
 from soma_protocol.messages import Control, ControlAction
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
+    from peer.agents.requests.kinds import RequestSummary
     from peer.coding.tasks.policy.acceptance import Finding
     from peer.coding.tasks.storage.rows import Task
     from peer.home.local_peer import LocalPeer
@@ -69,7 +71,7 @@ def list_tasks(
     everything: Annotated[bool, Param("--all")] = False,
     label: Annotated[str, Param(metavar="L")] = "",
     limit: Count = 20,
-) -> Result[list[TaskSummary]]:
+) -> Result[Sequence[TaskSummary | RequestSummary]]:
     """List unfinished, failed and unmerged tasks, newest first.
 
     Note: A failed task stays in the list until you retry it or dismiss it with `peer task cancel`.
@@ -78,6 +80,9 @@ def list_tasks(
         everything: Include finished and cancelled tasks.
         label: Only tasks with this label.
         limit: Maximum number of tasks.
+
+    Returns:
+        The local tasks, and then the board's rows for those of the user's other machines.
     """
     if is_agent_home(peer.home):
         from peer.coding.tasks.views.agents_tasks import list_agents_tasks
@@ -97,14 +102,18 @@ def list_tasks(
     ]
     total = views.count_tasks(peer, everything, label)
     listed, gaps = list_remote_tasks(peer, include_finished=everything)
-    # A listing has no labels. The local copy of a task has more details.
-    remote = [row for row in listed[::-1] if not (label or peer.home[TaskStore].exists(row.id))]
+    remote = [
+        row
+        for row in listed[::-1]
+        if parse_label(label) in ("", *row.labels)
+        if not peer.home[TaskStore].exists(row.id)  # The local copy has more details.
+    ]
     lines = chain(
         format_task_list(tasks, total, everything=everything) if tasks or not remote else (),
         format_remote_tasks(remote, limit),
     )
-    rows = [*tasks, *(row.to_json() | {"text": row.title} for row in remote[:limit])]
-    return Result(tasks, lines, [warning, *gaps], json=rows)
+    rows = [*tasks, *(row.to_json() | {"text": row.text} for row in remote[:limit])]
+    return Result([*tasks, *remote[:limit]], lines, [warning, *gaps], json=rows)
 
 
 def get_task(peer: LocalPeer, id: str, *, for_review: bool = False) -> TaskSummary:
@@ -277,11 +286,34 @@ def cancel_task(
         stored = cancel_plan(peer, id, reason)
     elif result := _order_other_work(peer, id, "cancel", reason, options=options):
         return result
+    elif (task := peer.home[TaskStore].get(id)).pending_action == "cancel":
+        stored = [task]  # The caller asks again for the confirmation.
     else:
         stored = [apply_order(peer, id, Control(action="cancel", text=reason, options=options))]
     mark_seen_by_caller(peer, stored)
     tasks = start_worker_for(peer, stored)
     return _report(tasks, "is cancelled", [*_list_leftovers(stored[0], tasks)], is_plan=plan)
+
+
+def await_cancellation(peer: LocalPeer, result: Result[Any], *, is_plan: bool) -> Result[Any]:
+    """Wait briefly for the coordinators of `cancel_task`. An error says that one has not agreed."""
+    if not (isinstance(result.value, list) and any(task.pending_action for task in result.value)):
+        return result
+    from peer.coding.tasks.orders import confirm_order
+    from peer.interfaces.orders import poll
+
+    ids = [task.id for task in result.value]
+    poll(peer, lambda: all(confirm_order(peer, id, "cancel") for id in ids))
+    tasks = [views.summarize_task(peer, peer.home[TaskStore].get(id)) for id in ids]
+    error: SomaError | None = None
+    for task in tasks:
+        if (outcome := confirm_order(peer, task.id, "cancel")) is None:
+            problem = f"the cancellation is pending: it waits for {task.coordinator} to confirm it"
+            error = TimedOutError(sanitize_line(problem), "watch it with `peer task list`")
+        elif not outcome.is_applied:
+            raise SomaError(sanitize_line(outcome.text))
+    notes = [line for line in result.lines if isinstance(line, Note)]
+    return _report(tasks, "is cancelled", notes, is_plan=is_plan)._replace(error=error)
 
 
 def _list_leftovers(first: Task, tasks: Sequence[TaskSummary]) -> Iterator[Note]:

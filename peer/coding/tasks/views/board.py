@@ -133,6 +133,7 @@ def _describe_tasks(host: LocalPeer, tasks: list[Task]) -> Iterator[RequestSumma
             cost=usage.micro_usd / 1e6,
             tokens=usage.tokens,
             has_unknown_cost=usage.charge > 0,
+            labels=tuple(label for label in task.options.labels if mask(label) == label),
             attempt=task.attempt,
             coordinator=name_peer(host, task.coordinator) if is_coordinated_apart else "",
             # Commands and subtasks are not announced to the cluster either.
