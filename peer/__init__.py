@@ -14,6 +14,8 @@ if TYPE_CHECKING:
     from typing import Any
 
     from peer.agents import turn
+    from peer.agents.board_rows import RequestSummary as RequestSummary
+    from peer.agents.board_rows import Wait as Wait
     from peer.agents.briefing.models import JournalTurn as JournalTurn
     from peer.agents.briefing.models import OpenRequest as OpenRequest
     from peer.agents.briefing.models import RecentTurn as RecentTurn
@@ -32,8 +34,6 @@ if TYPE_CHECKING:
     from peer.agents.connections.transport import Call as Call
     from peer.agents.journal.descriptions import JournalAction as JournalAction
     from peer.agents.journal.descriptions import QuotedMessage as QuotedMessage
-    from peer.agents.request_summaries import RequestSummary as RequestSummary
-    from peer.agents.request_summaries import Wait as Wait
     from peer.agents.requests.submission import Claim as Claim
     from peer.agents.routines.status import RoutineStatus as RoutineStatus
     from peer.agents.snapshots.changes import FileNotice as FileNotice
@@ -95,7 +95,7 @@ _MODULES = {
     "peer.knowledge.insights.recall": ("RecallHit", "RecallResult"),
     "peer.knowledge.insights.curation.caveats": ("Objection",),
     "peer.agents.requests.submission": ("Claim",),
-    "peer.agents.request_summaries": ("RequestSummary", "Wait"),
+    "peer.agents.board_rows": ("RequestSummary", "Wait"),
     "peer.agents.status": ("AgentSummary",),
     "peer.agents.snapshots.changes": ("FileNotice",),
     "peer.agents.turn": ("SearchResult", "Turn"),

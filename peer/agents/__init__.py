@@ -11,6 +11,7 @@
     routines    Standing work: schedules, conditions, watched folders and reminders.
     connections The calls to HTTP APIs, MCP servers and mailboxes, with secrets and approvals.
     call_archive  The changing calls of an agent whose database is deleted.
+    board_rows  The row of a request or a task on the board.
     request_summaries  The state of each request in one database, and what it waits for.
     final_text  The reader of a turn's final text, and the notices about failures.
     memory      The search in an agent's mail, journal, summaries and notes.

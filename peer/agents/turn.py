@@ -53,8 +53,8 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
+    from peer.agents.board_rows import RequestSummary
     from peer.agents.connections.calls import TransportOpener
-    from peer.agents.request_summaries import RequestSummary
     from peer.agents.requests.submission import Claim
     from peer.agents.teammates.models import Teammate
     from peer.bus.mail.message import Message

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from typing import Any
 
+from peer.agents.board_rows import RequestSummary, format_time
 from peer.agents.files import save_files_to_inputs
 from peer.agents.replication.receive import refresh_copies
-from peer.agents.request_summaries import RequestSummary, format_time
 from peer.agents.requests import relay
 from peer.agents.requests.board import MIN_PREFIX_CHARS, find_request
 from peer.agents.requests.kinds import Order, Reading

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from peer.agents.board_rows import describe_wait
 from peer.agents.briefing.models import OpenRequest
-from peer.agents.request_summaries import SummaryStore, describe_wait, summarize_requests
+from peer.agents.request_summaries import SummaryStore, summarize_requests
 from peer.agents.turns.store import TurnRecord
 from peer.home.local_peer import LocalPeer
 

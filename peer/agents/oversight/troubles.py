@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from peer.agents.assignments.dependencies import ANSWERED
-from peer.agents.request_summaries import RequestSummary, format_time
+from peer.agents.board_rows import RequestSummary, format_time
 from peer.agents.requests.board import load_board
 from peer.agents.runner.launcher import describe_agent
 from peer.agents.status import open_agent_records

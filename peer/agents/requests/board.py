@@ -14,13 +14,10 @@ from functools import partial
 
 from peer.agents.assignments.listings import is_visible
 from peer.agents.assignments.steps import is_with_agent
+from peer.agents.board_rows import KindName, RequestSummary, Wait, format_time
 from peer.agents.peers import open_host
 from peer.agents.request_summaries import (
-    KindName,
-    RequestSummary,
     SummaryStore,
-    Wait,
-    format_time,
     get_title,
     summarize_assignment,
     summarize_requests,

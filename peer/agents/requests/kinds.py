@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
-from peer.agents.request_summaries import KindName, Need, RequestSummary, Wait, format_time
+from peer.agents.board_rows import KindName, Need, RequestSummary, Wait, format_time
 from peer.agents.turns.states import RequestState
 from peer.home.local_peer import LocalPeer
 from soma_protocol.messages import Control, ControlAction, ControlResult

@@ -17,7 +17,7 @@ import zlib
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from peer.agents.request_summaries import RequestSummary, Wait, format_time, parse_time
+from peer.agents.board_rows import RequestSummary, Wait, format_time, parse_time
 from peer.agents.requests.kinds import Board, Selection, WorkKind
 from peer.agents.turns.states import FINISHED_STATES
 from peer.bus.delivery.remote_epochs import get_ended_epochs

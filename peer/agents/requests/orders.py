@@ -13,8 +13,8 @@ from typing import Any
 
 from peer.agents.assignments.answers import list_received_answer
 from peer.agents.assignments.steps import control_assignment, withdraw
+from peer.agents.board_rows import KindName, RequestSummary
 from peer.agents.journal.replay import find_calling_turn
-from peer.agents.request_summaries import KindName, RequestSummary
 from peer.agents.requests import relay
 from peer.agents.requests.board import find_holder, find_request, list_requests
 from peer.agents.requests.kinds import Board, Order, Reading, Selection, WorkKind

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import NamedTuple
 
+from peer.agents.board_rows import parse_time
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.mail.threads import describe_author
 from peer.agents.connections.states import compute_approval_id
@@ -24,7 +25,6 @@ from peer.agents.journal.store import (
     JournalStore,
 )
 from peer.agents.replication.copies import MALFORMED_ROW_ERRORS, load_description
-from peer.agents.request_summaries import parse_time
 from peer.agents.requests.kinds import WorkKind
 from peer.agents.requests.listings import find_task
 from peer.agents.requests.models import NEEDS_OWNER, Span

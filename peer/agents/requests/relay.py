@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import NamedTuple
 
-from peer.agents.request_summaries import RequestSummary
+from peer.agents.board_rows import RequestSummary
 from peer.agents.requests.kinds import Reading, Selection, WorkKind
 from peer.bus.mail.attachments import (
     AttachmentSource,

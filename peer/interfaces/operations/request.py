@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Any
 
+from peer.agents.board_rows import RequestSummary, describe_wait
 from peer.agents.replication.receive import refresh_copies
-from peer.agents.request_summaries import RequestSummary, describe_wait
 from peer.agents.requests.board import find_request, load_board
 from peer.agents.requests.submission import Claim, take
 from peer.home.agent_facts import is_agent_home

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import NamedTuple
 
+from peer.agents.board_rows import format_time
 from peer.agents.connections.actions import list_recent_actions
-from peer.agents.request_summaries import format_time
 from peer.agents.requests.records import TeamRecords
 from peer.agents.snapshots.changes import load_changes
 from peer.agents.turns.store import TurnStore

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from peer import AgentGroup, Cluster, Fault, Scenario, Turn, simulate
-from peer.agents.request_summaries import RequestSummary
+from peer.agents.board_rows import RequestSummary
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.membership.stewards.charter_toml import CharterDraft
 from peer.membership.stewards.charters import add_goal, sign_draft

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer import Turn
-from peer.agents.request_summaries import describe_wait
+from peer.agents.board_rows import describe_wait
 from peer.agents.requests.board import find_request, load_board
 from peer.agents.requests.orders import give_order
 from peer.agents.requests.tree import trace_request

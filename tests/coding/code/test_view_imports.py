@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.agent_machines import create_laptop
 from tests.support.imports import list_imports
 from tests.support.tasks.git_repositories import RepositoryPeer
 
@@ -42,3 +43,16 @@ def test_status_and_task_list_do_not_import_the_code_that_runs_tasks(tmp_path: P
         "peer.bus.delivery.receive",
         "peer.bus.delivery.spending",
     }
+
+
+@pytest.mark.integration
+def test_idle_tick_that_lists_tasks_imports_no_code_about_requests(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    laptop = create_laptop(tmp_path, monkeypatch)
+    laptop.invite("server", "--mine")
+    laptop("do", "noop", "--no-repo", "--every", "30d")
+    laptop("tick")
+    imported = list_imports(laptop, "tick")
+    assert "peer.agents.requests.listings" in imported
+    assert not imported & {"peer.agents.request_summaries", "peer.agents.assignments.steps"}
