@@ -111,9 +111,14 @@ class RequestSummary(JsonModel):
         return f"as of {format_minute(self.as_of)} UTC" if self.as_of else ""
 
 
+def clamp_time(time_ms: int) -> int:
+    """Return a Unix time in milliseconds that can be displayed."""
+    return min(max(int(time_ms), 1), _MAX_TIME_MS)
+
+
 def format_time(time_ms: int) -> str:
     """Return a stored Unix time in milliseconds as a UTC timestamp, even if it is out of range."""
-    return format_timestamp(min(max(int(time_ms), 1), _MAX_TIME_MS))
+    return format_timestamp(clamp_time(time_ms))
 
 
 def parse_time(timestamp: str) -> int:

@@ -26,13 +26,12 @@ from peer.bus.mail.send import Sent, send_items
 from peer.bus.mail.sender import find_message
 from peer.bus.mail.wake_report import explain_sent
 from peer.home.caller import require_user
-from peer.home.clock import sleep_ms
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_timestamp, one_line
 from peer.home.validation import validate_text
+from peer.interfaces.orders import poll
 from peer.service.tick.agents import tick_agent, tick_unattended_agents
-from peer.service.tick.receiving import receive_only
 from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.holders import is_later_holder
@@ -47,8 +46,6 @@ if TYPE_CHECKING:
     from peer.bus.mail.attachments import AttachmentSource
 
 SENT = "Sent."  # The whole state if nothing keeps the recipient from a message.
-CONFIRMATION_TIMEOUT_MS = 10_000
-_POLL_INTERVAL_MS = 500
 # A turn reads its whole thread, so a long one ends at the next break in the conversation.
 _LONG_THREAD_MESSAGES = 100
 _BREAK_MS = 6 * HOUR_MS
@@ -316,7 +313,7 @@ def control_agents(
     """Pause or resume some of the user's agents, or cancel their turns, on whichever machine.
 
     Local agents come first, and need no shared folder. Other machines get
-    `CONFIRMATION_TIMEOUT_MS` to confirm; an unconfirmed order takes effect when it arrives.
+    some seconds to confirm; an unconfirmed order takes effect when it arrives.
 
     Args:
         host: The peer of the user's machine.
@@ -343,15 +340,14 @@ def control_agents(
             with closing(local.home):
                 tick_agent(local)
     reachable = {agent.name for agent in agents if agent.state != "offline"}
-    deadline_ms = host.clock.monotonic_ms() + CONFIRMATION_TIMEOUT_MS
-    for _ in range(CONFIRMATION_TIMEOUT_MS // _POLL_INTERVAL_MS):
+
+    def is_done() -> bool:
+        outcomes[:] = [_add_result(host, outcome) for outcome in outcomes]
         awaited = {entry.name for entry in outcomes if entry.order_id and not entry.is_confirmed}
-        if not awaited & reachable or host.clock.monotonic_ms() >= deadline_ms:
-            break
-        sleep_ms(_POLL_INTERVAL_MS)
-        with suppress(SomaError):
-            receive_only(host)
-        outcomes = [_add_result(host, outcome) for outcome in outcomes]
+        return not awaited & reachable
+
+    if not is_done():
+        poll(host, is_done)
     return sorted(outcomes)
 
 

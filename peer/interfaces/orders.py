@@ -121,7 +121,7 @@ def _describe_order(peer: LocalPeer, order: Order) -> Result[RequestSummary]:
         return Result(row, [Note(output.sanitize_line(order.result.text)), *notes])
     awaited = ", and ".join(wait.text for wait in row.waiting_for if order.result)
     name = order.recipient or row.coordinator or row.agent
-    state = ", which is off," if relay.is_off(peer, name) else ""
+    state = ", which is off," if peer.home.neighbours.is_silent(name) else ""
     awaited = awaited or f"{name}{state} to confirm it"
     subject = f"{_NOUNS.get(order.action, order.action)} of {row.kind} {row.id[: output.ID_CHARS]}"
     problem = f"the {subject} is pending: it waits for {awaited}"
@@ -195,14 +195,14 @@ def _ask_machine(peer: LocalPeer, machine: str, question: Control) -> Reading:
         latest = relay.find_answered(peer, question)
         return latest if latest and latest.message.id == message_id else None
 
-    poll(peer, lambda: relay.is_off(peer, machine) or bool(find_reply()))
+    poll(peer, lambda: peer.home.neighbours.is_silent(machine) or bool(find_reply()))
     reply = find_reply()
     return relay.load_reading(peer, reply) if reply else _load_recent(peer, machine, question)
 
 
 def _load_recent(peer: LocalPeer, machine: str, question: Control) -> Reading:
     """Return a machine's earlier reply with its time, or raise `TimedOutError`."""
-    latest, is_off = relay.find_answered(peer, question), relay.is_off(peer, machine)
+    latest, is_off = relay.find_answered(peer, question), peer.home.neighbours.is_silent(machine)
     at_ms = latest.reply.head.at if latest and latest.reply else 0
     if latest is None or peer.clock.wall_ms() - at_ms > MAX_READING_AGE_MS:
         problem = f"{machine} is off" if is_off else f"{machine} has not replied yet"

@@ -28,7 +28,7 @@ from soma_protocol.messages import Control, Note
 from tests.support.agent_machines import create_laptop
 from tests.support.copies import Shop
 
-SLEEP = "peer.interfaces.conversation.sleep_ms"
+SLEEP = "peer.interfaces.orders.sleep_ms"
 
 
 @pytest.fixture

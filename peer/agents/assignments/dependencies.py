@@ -106,10 +106,11 @@ def _follow(peer: LocalPeer, waiting: Assignment, dependency: Dependency) -> Dep
     if (follow_up := _find_follow_up(peer, dependency)) != dependency.follow_up:
         dependency = Dependency(dependency.id, dependency.agent, follow_up=follow_up)
     # A silent agent confirms no cancellation, and may still report an answer when it returns.
-    is_settled = dependency.state == "cancelled" or _is_silent(peer, dependency.agent)
+    is_silent = peer.home.neighbours.is_silent(peer.short_name(dependency.agent))
+    is_settled = dependency.state == "cancelled" or is_silent
     if is_settled and dependency.state != ANSWERED and is_recalled(peer, dependency.id):
         return dependency._replace(state="cancelled")
-    if not dependency.report and question and _is_silent(peer, dependency.agent):
+    if not dependency.report and question and is_silent:
         answer = list_received_answer(peer, question)
         is_latest = answer and not _find_follow_up(peer, dependency, answer[-1].row_id)
         if is_latest and answer[-1].stored_at <= waiting.added_at:
@@ -138,11 +139,6 @@ def _find_follow_up(peer: LocalPeer, dependency: Dependency, after_row_id: int =
 
 def _list_ids(messages: list[StoredMessage]) -> tuple[str, ...]:
     return tuple(message.id for message in messages)
-
-
-def _is_silent(peer: LocalPeer, address: str) -> bool:
-    neighbour = peer.home.neighbours.all().get(peer.short_name(address))
-    return neighbour is not None and neighbour.state in ("suspect", "dead")
 
 
 def _find_unsent_state(peer: LocalPeer, request_id: str) -> str:

@@ -291,8 +291,7 @@ def _follow_assignee(peer: LocalPeer, assignment: Assignment) -> Assignment:
         and _may_recall(peer, assignment)
     ):
         return assignment._replace(state="recalling", watched="")
-    neighbour = peer.home.neighbours.all().get(name)
-    is_silent = neighbour is not None and neighbour.state in ("suspect", "dead")
+    is_silent = peer.home.neighbours.is_silent(name)
     reason = f"{name} is silent, and keeps it because it may be working" if is_silent else ""
     return _watch(peer, assignment._replace(reason=reason), address, assignment.id)
 

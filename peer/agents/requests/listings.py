@@ -40,7 +40,6 @@ MAX_LISTINGS_PER_TICK = 500  # For each reader.
 _COMMIT_DELAY_MS = 60_000  # A task's end can become visible this long after its stored time.
 _FRESH_MS = 15 * 60_000  # A row is dated once its author's heartbeat is older.
 _OPEN_STATES = ("queued", "running", "waiting")
-_SILENT_STATES = ("suspect", "dead")
 _PRIVATE_TITLE = "(private; this network is not encrypted)"
 
 
@@ -95,22 +94,12 @@ class ListingStore(Store):
         """Delete the listings that meet an SQL condition. Requires a transaction."""
         self._db.write(f"DELETE FROM listing WHERE {condition}", *values)
 
-    def find_last_expired(self, address: str) -> int:
-        """Return the row id of the latest listing that a machine did not fetch in time, or 0."""
-        sql = "SELECT max(row_id) FROM item WHERE is_local = 1 AND state = 'expired'"
-        return self._db.read_int(f"{sql} AND kind = 'listing' AND audience = ?", address)
-
 
 def _list_readers(peer: LocalPeer) -> list[str]:
     """Return the full addresses of the other machines that have exactly the local one's users."""
     names = [] if is_agent_home(peer.home) else list_inbox_machines(peer)
     addresses = (peer.full_address(name) for name in names if name != peer.name)
     return [address for address in addresses if not has_left(peer, address)]
-
-
-def _is_silent(peer: LocalPeer, address: str) -> bool:
-    neighbour = peer.home.neighbours.all().get(peer.short_name(address))
-    return neighbour is not None and neighbour.state in _SILENT_STATES
 
 
 def send_task_listings(peer: LocalPeer) -> None:
@@ -199,7 +188,8 @@ def _build_listing(peer: LocalPeer, row: RequestSummary) -> Listing:
 
 def _send_to(peer: LocalPeer, address: str) -> None:
     home, store = peer.home, peer.home[ListingStore]
-    key, is_silent = state_keys.LISTING_CURSOR[address], _is_silent(peer, address)
+    key = state_keys.LISTING_CURSOR[address]
+    is_silent = home.neighbours.is_silent(peer.short_name(address))
     earlier_stamp, _, position = (home.state.get(key) or "").partition(" ")
     # Otherwise each expired listing would make a dead machine get all of them again.
     stamp = earlier_stamp if earlier_stamp and is_silent else _summarize_reader(peer, address)
@@ -228,7 +218,7 @@ def _summarize_reader(peer: LocalPeer, address: str) -> str:
         peer.home.state.epoch,
         member and member.reuse_count,
         sorted(get_ended_epochs(peer, address)),
-        peer.home[ListingStore].find_last_expired(address),
+        peer.home.sent.find_last_expired(Listing.kind, address),
     )
     return str(zlib.crc32(ascii(facts).encode()))
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import NamedTuple
 
-from peer.agents.board_rows import parse_time
+from peer.agents.board_rows import clamp_time, parse_time
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.mail.threads import describe_author
 from peer.agents.connections.states import compute_approval_id
@@ -47,7 +47,6 @@ from soma_protocol.records import replace
 
 MAX_TURNS = 100  # Of one request.
 _MAX_OPEN_AGENTS = 32  # Each takes three of the 256 files that macOS lets a process open.
-_MAX_TIME_MS = 1 << 45
 _CALL_STATES = {
     "held": (NEEDS_OWNER, "held for approval"),
     "unknown": (NEEDS_OWNER, "outcome unknown"),
@@ -180,18 +179,13 @@ def _describe_copy(agent: LocalPeer) -> str:
     return f"The copy of {agent.name} is from {time} UTC; {copy.machine} may have later steps."
 
 
-def _to_time(value: int) -> int:
-    """Return a time that can be displayed, because another machine can claim any."""
-    return min(max(int(value), 1), _MAX_TIME_MS)
-
-
 def _load_mail(peer: LocalPeer, prefix: str) -> Mail | None:
     try:
         stored = peer.home.messages.get(prefix)
     except NotFoundError:
         return None
     message = Mailbox(peer.home, peer.identity).to_message(stored)
-    return Mail(message, _to_time(canonical.decode(stored.data)["at"]), stored.state)
+    return Mail(message, clamp_time(canonical.decode(stored.data)["at"]), stored.state)
 
 
 def _load_work(host: LocalPeer, agent: LocalPeer, request_id: str) -> Work | None:
@@ -215,7 +209,7 @@ def _load_work(host: LocalPeer, agent: LocalPeer, request_id: str) -> Work | Non
     is_running = bool(turns) and turns[-1].outcome == "running"
     return Work(
         agent.name,
-        request._replace(added_at=_to_time(request.added_at), parent_id=str(request.parent_id)),
+        request._replace(added_at=clamp_time(request.added_at), parent_id=str(request.parent_id)),
         derive_state(causes, is_running=is_running, has_reminder=store.has_reminder(request_id)),
         tuple(dict.fromkeys(_list_input_remarks(store, inputs))),
         [_describe_input(agent, cause) for cause in inputs],
@@ -272,7 +266,7 @@ def _describe_input(agent: LocalPeer, cause: Cause) -> Span:
         actor=agent.name,
         title=f"{title} → {agent.name}",
         text=text,
-        start_ms=_to_time(cause.added_at),
+        start_ms=clamp_time(cause.added_at),
     )
 
 
@@ -308,8 +302,8 @@ def _describe_turn(
         result=str(turn.error),
         state="cancelled" if turn.error == CANCELLED else str(turn.outcome),
         remarks=tuple(_list_turn_remarks(turn, previous)),
-        start_ms=_to_time(turn.started_at),
-        end_ms=_to_time(agent.clock.wall_ms() if is_live else turn.ended_at or turn.started_at),
+        start_ms=clamp_time(turn.started_at),
+        end_ms=clamp_time(agent.clock.wall_ms() if is_live else turn.ended_at or turn.started_at),
         cost=int(turn.micro_usd) / 1e6,
         has_unknown_cost=bool(turn.charge),
         tokens=int(turn.tokens),
@@ -348,7 +342,7 @@ def _describe_call(
         approval = f"{approval or 'approved'}, {scope}"
     subject = call.subject
     wait = agent.home[TurnStore].find_cause(CALL, subject)
-    end_ms = next((_to_time(turn.started_at) for turn in turns if subject in turn.causes), None)
+    end_ms = next((clamp_time(turn.started_at) for turn in turns if subject in turn.causes), None)
     title, _, data = str(entry.text).partition("\n")
     return Span(
         kind=CALL,
@@ -359,7 +353,7 @@ def _describe_call(
         result=str(entry.result or ""),
         state="failed" if call.is_error else state,
         remarks=tuple(filter(None, (approval, remark))),
-        start_ms=_to_time(wait.added_at) if wait else None,
+        start_ms=clamp_time(wait.added_at) if wait else None,
         end_ms=end_ms,
     )
 

@@ -105,12 +105,6 @@ def list_exchanges(peer: LocalPeer, thread: str) -> list[Exchange]:
     ]
 
 
-def is_off(peer: LocalPeer, machine: str) -> bool:
-    """Return whether another machine has stopped writing its heartbeat."""
-    neighbour = peer.home.neighbours.all().get(machine)
-    return neighbour is not None and neighbour.state in ("suspect", "dead")
-
-
 def choose_machine(viewer: LocalPeer, row: RequestSummary, action: str) -> str:
     """Return the other machine that gets an order or a question about some work, or "".
 
@@ -124,7 +118,7 @@ def choose_machine(viewer: LocalPeer, row: RequestSummary, action: str) -> str:
     if row.coordinator in machines and action != "reject":
         has_result = row.needs in ("review", "merge") or row.state == "done"
         names.insert(len(names) if has_result else 0, row.coordinator)
-    name = next((name for name in names if not is_off(viewer, name)), names[0])
+    name = next((name for name in names if not viewer.home.neighbours.is_silent(name)), names[0])
     return "" if name == viewer.name else name
 
 

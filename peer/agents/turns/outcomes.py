@@ -177,8 +177,7 @@ def _explain_silence(peer: LocalPeer, asked: Cause, question: StoredMessage | No
 
 def is_given_up(peer: LocalPeer, question_id: str, address: str) -> bool:
     """Return whether the peer has cancelled its question to an agent that cannot confirm that."""
-    neighbour = peer.home.neighbours.all().get(peer.short_name(address))
-    is_silent = neighbour is not None and neighbour.state in ("suspect", "dead")
+    is_silent = peer.home.neighbours.is_silent(peer.short_name(address))
     return is_silent and is_recalled(peer, question_id)
 
 

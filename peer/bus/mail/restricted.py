@@ -238,7 +238,7 @@ def _summarize_reader(peer: LocalPeer, reader: str) -> str:
         find_blocking_rule(peer, Insight.kind, reader, by_user=False),
         member and (member.reuse_count, member.host),
         sorted(get_ended_epochs(peer, reader)),
-        peer.home.restricted.find_last_expired(reader),
+        peer.home.sent.find_last_expired("copies", reader),
     )
     return hashlib.sha256(ascii(facts).encode()).hexdigest()[:16]
 

@@ -128,7 +128,7 @@ def _summarize_reader(peer: LocalPeer, address: str) -> str:
     facts = (
         reader and reader.reuse_count,
         sorted(get_ended_epochs(peer, address)),
-        peer.home[InboxStore].find_last_expired(address),
+        peer.home.sent.find_last_expired("inbox", address),
         # The revocation of a third machine voids its updates that were still in transit.
         [] if is_agent_home(peer.home) else list_inbox_machines(peer),
     )

@@ -87,6 +87,11 @@ class NeighbourStore(Store):
             self._rows = {row[0]: Neighbour(*row) for row in rows}
         return self._rows
 
+    def is_silent(self, name: str) -> bool:
+        """Return whether the member with a short name has stopped writing its heartbeat."""
+        neighbour = self.all().get(name)
+        return neighbour is not None and neighbour.state in ("suspect", "dead")
+
     def put(self, neighbours: Sequence[Neighbour]) -> None:
         """Insert or update neighbours after reading new heartbeats."""
         rows = self.all()

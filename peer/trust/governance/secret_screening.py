@@ -107,17 +107,10 @@ def refuse_closed_path(path: str, peer: LocalPeer | None = None) -> None:
 
 
 def screen_body[BodyT: Body](
-    peer: LocalPeer,
-    body: BodyT,
-    *,
-    is_automatic: bool,
-    is_public: bool = True,
-    detector: SecretDetector | None = None,
+    peer: LocalPeer, body: BodyT, *, is_automatic: bool, detector: SecretDetector | None = None
 ) -> BodyT:
     """Return the body to send in place of an outgoing one; see `screen_bodies`."""
-    return screen_bodies(
-        peer, [body], is_automatic=is_automatic, is_public=is_public, detector=detector
-    )[0]
+    return screen_bodies(peer, [body], is_automatic=is_automatic, detector=detector)[0]
 
 
 def screen_bodies[BodyT: Body](

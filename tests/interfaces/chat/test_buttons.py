@@ -12,7 +12,6 @@ from peer import Peer, Turn
 from peer.agents.turn import run_turn_in_process
 from peer.channels.formatting import format_notification
 from peer.channels.notification import Notification
-from peer.interfaces import conversation
 from peer.interfaces.chat import news
 from peer.interfaces.chat.reading import read_chats
 from peer.interfaces.chat.sync import sync_notifications
@@ -162,7 +161,7 @@ def test_reply_to_a_later_part_answers_a_question_that_another_machine_sent(
 def test_pause_names_the_machine_that_has_not_confirmed(
     shop: Shop, phone: MemoryPhone, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(conversation, "sleep_ms", shop.clock.advance)
+    monkeypatch.setattr("peer.interfaces.orders.sleep_ms", shop.clock.advance)
     phone.type("/pause")
     read_chats(shop.kay)
     assert phone.texts[-1].startswith("! clerk")

@@ -38,14 +38,6 @@ class InboxStore(Store):
         row = self._db.read_one(sql, max_items)
         return int(row[0]) if row else 0
 
-    def find_last_expired(self, address: str) -> int:
-        """Return the row id of the latest update that a machine did not fetch in time, or 0."""
-        return self._db.read_int(
-            "SELECT max(row_id) FROM item WHERE is_local = 1 AND state = 'expired'"
-            " AND kind = 'inbox' AND audience = ?",
-            address,
-        )
-
     def list_new_updates(self) -> list[str]:
         """Return the ids of the received updates that have not been applied, oldest first."""
         sql = "SELECT row_id, id FROM item WHERE state = 'new' AND kind = 'inbox' AND understood"

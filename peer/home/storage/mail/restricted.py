@@ -93,14 +93,6 @@ class RestrictedStore(Store):
             " WHERE node.audience = 'restricted' AND item.state = 'processed' ORDER BY node.row_id"
         )
 
-    def find_last_expired(self, reader: str) -> int:
-        """Return the row id of the latest wrapper that a reader did not fetch in time, or 0."""
-        return self._db.read_int(
-            "SELECT max(row_id) FROM item WHERE is_local = 1 AND state = 'expired'"
-            " AND kind = 'copies' AND audience = ?",
-            reader,
-        )
-
     def count_expired(self) -> int:
         """Count the wrappers that their readers did not fetch in time."""
         return self._db.read_int(

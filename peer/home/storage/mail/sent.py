@@ -134,6 +134,11 @@ class SentStore(Store):
             ],
         )
 
+    def find_last_expired(self, kind: str, audience: str) -> int:
+        """Return the row id of a kind's latest item that its recipient has not fetched, or 0."""
+        sql = "SELECT max(row_id) FROM item WHERE is_local = 1 AND state = 'expired'"
+        return self._db.read_int(f"{sql} AND +kind = ? AND audience = ?", kind, audience)
+
     def defer(self, item_id: str) -> None:
         """Let a waiting item stay in the home until a push is made for another reason."""
         self._db.write("UPDATE item SET is_deferred = 1 WHERE id = ?", item_id)
