@@ -28,7 +28,7 @@ from peer.coding.tasks.ecosystems.table import ECOSYSTEMS, MAKE, Ecosystem
 from peer.engines.omissions import Omission
 from peer.platform.programs import find_program
 from peer.platform.shell import quote_posix
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 MAX_COMMAND_CHARS = 6_000
 _MAX_SUBPROJECTS = 8
@@ -75,24 +75,17 @@ def detect_commands(project: Project, *, with_ci: bool = True) -> Detection:
     jobs, omissions, untested = choose_jobs(project) if with_ci else ([], [], set())
     plans = _plan_jobs(project, jobs, guesses)
     plans += [each for each in guesses if not each.directory and untested & {*each.languages}]
-    setup, check = _join_plans(plans)
-    if jobs and not _is_presentable(re.sub("[\n\t]", " ", setup + check)):
+    setup = _join_steps([(plan, plan.commands.setup) for plan in plans])
+    check = _join_steps([(plan, plan.commands.check) for plan in plans])
+    text = re.sub("[\n\t]", " ", setup + check) if jobs else setup + check
+    if len(text) > MAX_COMMAND_CHARS or not text.isprintable():
+        if not jobs:
+            return Detection(omissions=(*omissions, *_find_omissions(project, [])))
         omissions += [Omission("ci_job", jobs[0].name, "its commands are too long or unprintable")]
-        jobs, plans = [], guesses
-        setup, check = _join_plans(plans)
-    if not (jobs or _is_presentable(setup + check)):
-        plans, setup, check = [], "", ""
+        guess = detect_commands(project, with_ci=False)
+        return replace(guess, omissions=(*omissions, *guess.omissions))
     names = dict.fromkeys(plan.name for plan in plans if plan.commands.check)
     return Detection(tuple(names), setup, check, (*omissions, *_find_omissions(project, plans)))
-
-
-def _is_presentable(commands: str) -> bool:
-    return len(commands) <= MAX_COMMAND_CHARS and commands.isprintable()
-
-
-def _join_plans(plans: Sequence[_Plan]) -> tuple[str, str]:
-    setup = _join_steps([(plan, plan.commands.setup) for plan in plans])
-    return setup, _join_steps([(plan, plan.commands.check) for plan in plans])
 
 
 def _plan_manifests(project: Project) -> list[_Plan]:

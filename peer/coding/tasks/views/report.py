@@ -25,7 +25,7 @@ from peer.coding.tasks.lifecycle.merge_records import (
     is_for_pull_request,
     is_stranded,
 )
-from peer.coding.tasks.lifecycle.review_records import find_reviewed_task, list_reviews
+from peer.coding.tasks.lifecycle.review_records import find_reviewed_task
 from peer.coding.tasks.progress.assess import assess_tasks, lacks_commits
 from peer.coding.tasks.progress.freshness import find_commit_lag, find_record_lag, format_lag
 from peer.coding.tasks.storage.events import EventStore
@@ -281,11 +281,6 @@ def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
     changes = _measure_changes(peer, tasks) if with_changes and tasks else {}
     for task in tasks:
         check = get_check_result(task)
-        micro_usd = sum(
-            run.micro_usd
-            for part in (task, *list_reviews(peer, task))
-            for run in peer.home[TaskStore].list_runs(part)
-        )
         review = task.result_metadata.review
         is_accepted = review is not None and review.verdict == "accept"
         row = dict.fromkeys(("files", "added", "removed")) | changes.get(task.id, {})
@@ -305,7 +300,7 @@ def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
             "held_by": [other.id for other in find_holders(peer, [task])[task.id]],
             "omitted": task.result_metadata.omitted,
             "check": check and check["status"],
-            "cost": micro_usd / 1_000_000,
+            "cost": peer.home[TaskStore].sum_task_usage(task).micro_usd / 1_000_000,
             "reviewer": peer.short_name(review.reviewer) if review and is_accepted else None,
             "is_self_reviewed": bool(review and review.is_author),
         }
