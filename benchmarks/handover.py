@@ -13,6 +13,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -60,7 +61,8 @@ class Team:
         result = subprocess.run(
             command, env=self.environment, cwd=self.root, capture_output=True, check=False
         )
-        if result.returncode:
+        is_pending = result.returncode == 4 and "cancel" in arguments
+        if result.returncode and not is_pending:
             raise RuntimeError(result.stderr.decode())
         return dict(json.loads(result.stdout))
 
@@ -124,9 +126,12 @@ def _measure_delays(team: Team) -> dict[str, float]:
 
 def _measure_stop(team: Team, pid: int, *arguments: str) -> float:
     started_s = time.monotonic()
-    team.call("laptop", *arguments)
-    wait_until(lambda: not is_process_running(pid))
-    return time.monotonic() - started_s
+    with ThreadPoolExecutor() as pool:  # The command may wait longer, for its confirmation.
+        command = pool.submit(team.call, "laptop", *arguments)
+        wait_until(lambda: not is_process_running(pid))
+        delay_s = time.monotonic() - started_s
+        command.result()
+    return delay_s
 
 
 def wait_until(condition: Callable[[], bool]) -> None:

@@ -107,7 +107,7 @@ def test_user_and_agent_share_one_task_list_and_other_peers_see_the_actor(tmp_pa
         )
     cli("task", "tell", agents, "Hurry.", "--as", "codex")
     for task_id in (users, agents):
-        cli("task", "cancel", task_id, "--as", "codex")
+        cli("task", "cancel", task_id, "--as", "codex", code=4)  # core has not ticked yet.
     for name in ("core", "kay"):
         cli("tick", "--as", name)
     for name in ("core", "kay", "claude"):
