@@ -2,9 +2,11 @@
 
 from functools import partial
 from unittest.mock import patch
+from zipfile import ZipFile
 
 import pytest
 
+from peer.coding.tasks.git.read_only import ChangeRefusedError
 from peer.coding.tasks.worker.attempt import Attempt
 from peer.coding.tasks.worker.loop import recover_orphaned_tasks
 from peer.service.tick.phases import run_tick
@@ -86,14 +88,18 @@ def test_files_of_a_killed_worker_are_saved_and_later_pruned(shop, is_recovered_
     assert (shop.get_task_dir(task).exists(), shop.list_mirrors()) == (False, [])
 
 
-def test_files_without_a_repository_are_screened_and_limited(shop, monkeypatch):
+def test_files_without_a_repository_are_screened_and_keep_their_folders(shop, monkeypatch):
     task = shop.add_task(repo="")
     secret = shop.cli.get_peer_dir("core") / "key"
     work = f"ln -s {secret} a-link; cp {secret} a-secret; touch $(seq -f f%g 10 25)"
+    work += "; mkdir b c; echo one > b/note; echo two > c/note"
     cancel = partial(type_task, shop, "cancel", task)
     shop.run_agents(interrupt_agent(shop, monkeypatch, cancel, work))
-    assert shop.get_metadata(task)["files"] == [f"f{number}" for number in range(10, 25)]
-    assert "a-link, a-secret, f25 stayed in the workspace" in type_task(shop, "show", task).stdout
+    assert "a-link, a-secret stayed in the workspace" in type_task(shop, "show", task).stdout
+    assert type_task(shop, "fetch", task, "--into", shop.repo).exit_code == 0
+    with ZipFile(shop.repo / "workspace.zip") as archive:
+        assert archive.namelist() == [*(f"f{each}" for each in range(10, 26)), "b/note", "c/note"]
+        assert archive.read("c/note") == b"two\n"
 
 
 def test_refused_change_is_reported_and_not_saved(shop, monkeypatch):
@@ -122,6 +128,23 @@ def test_remote_worker_delivers_its_files_after_the_cancellation(squad, monkeypa
     squad.step(squad.coordinator, shop.peer)
     assert fetch_draft(shop, task) == "half"
     assert not homes.get_task(squad.coordinator, task.id).is_saving
+
+
+def test_commits_that_the_coordinator_refuses_are_reported(squad, monkeypatch):
+    shop = squad.shop
+
+    def cancel():
+        run_tick(shop.peer)
+        type_task(shop, "cancel", task)
+        run_tick(squad.coordinator)
+        run_tick(squad.worker)
+
+    task = squad.submit(interrupt_agent(shop, monkeypatch, cancel))
+    refusal = ChangeRefusedError("draft is read-only")
+    with patch("peer.coding.tasks.transfer.artifacts.import_result", side_effect=refusal):
+        squad.run_night(task, state="cancelled")
+        squad.step(squad.coordinator, squad.coordinator, shop.peer)
+    assert "draft is read-only" in " ".join(type_task(shop, "show", task).stdout.split())
 
 
 def test_worker_that_was_off_delivers_the_files_of_a_waiting_task_later(squad, monkeypatch):

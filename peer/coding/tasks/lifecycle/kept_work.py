@@ -80,6 +80,12 @@ def refuse_earlier_work(peer: LocalPeer, task: Task) -> None:
         peer.home[TaskStore].update(task.row_id, origin=replace(origin, first_attempt=0))
 
 
+def add_saving_problem(peer: LocalPeer, task: Task, problem: str) -> None:
+    """Add to the reason of a cancelled task why some of its files were not saved."""
+    reason = problem if task.reason_code == "stopped" else f"{task.reason}; {problem}"
+    peer.home[TaskStore].update(task.row_id, reason=reason)
+
+
 def is_unjudged(attempts: Iterable[TaskAttempt | AttemptRecord], number: int) -> bool:
     """Return whether neither the attempt with this number nor a later one has had a verdict."""
     return all(entry.outcome in _UNJUDGED_OUTCOMES for entry in attempts if entry.attempt >= number)

@@ -540,8 +540,7 @@ def end_saving(peer: LocalPeer, task: Task, problem: str) -> None:
     if task.is_replica:
         report_to_coordinator(peer, task, "decline", problem)
     if problem:
-        reason = problem if task.reason_code == "stopped" else f"{task.reason}; {problem}"
-        store.update(task.row_id, reason=reason)
+        kept_work.add_saving_problem(peer, task, problem)
     store.update(task.row_id, assignee=UNASSIGNED, slot=None)
 
 

@@ -41,6 +41,7 @@ from peer.coding.tasks.git.command import infer_object_format
 from peer.coding.tasks.git.read_only import ChangeRefusedError
 from peer.coding.tasks.git.rules import GitRules
 from peer.coding.tasks.lifecycle import faults, reviews
+from peer.coding.tasks.lifecycle.kept_work import add_saving_problem
 from peer.coding.tasks.lifecycle.merge_records import recall_landing
 from peer.coding.tasks.lifecycle.review_records import find_reviewed_task
 from peer.coding.tasks.repository import copies
@@ -605,6 +606,7 @@ def _unpack_transfer(peer: LocalPeer, transfer: PendingTransfer) -> None:
             task = tasks.get(task.id)
             if saved is not None and task.is_coordinated_here and task.term == transfer.term:
                 tasks.set_code(task, replace(task.code, saved=saved))
+            _report_unsaved_commits(peer, task, transfer, refusal)
             if transfer.purpose != "rebase":  # That says nothing about the task's own attachments.
                 peer.home[TransferStore].set_error(task.id, refusal)
         if peer.home[TransferStore].delete_pending(transfer):
@@ -612,6 +614,16 @@ def _unpack_transfer(peer: LocalPeer, transfer: PendingTransfer) -> None:
                 # The commits may have arrived later than the record that moved the tip.
                 peer.home[MergeQueueStore].mark_changed(queue.id)
             release_items(peer, transfer.item)
+
+
+def _report_unsaved_commits(
+    peer: LocalPeer, task: Task, transfer: PendingTransfer, refusal: TransferError | None
+) -> None:
+    """Show why a cancelled task's commits were refused. For any other task, its check does."""
+    is_cancelled = task.state == "cancelled" and task.is_coordinated_here
+    if refusal and is_cancelled and commit_transfer.list_bundle_parts(transfer.attachments):
+        worker = peer.short_name(transfer.sender)
+        add_saving_problem(peer, task, f"its work stayed on {worker}: {refusal.reason}")
 
 
 def release_items(peer: LocalPeer, *item_ids: str) -> None:

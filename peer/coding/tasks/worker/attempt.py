@@ -220,7 +220,10 @@ class Attempt:
         if self.task.method != SHELL and not uses_agent(self.peer, self.task.method):
             return AttemptOutcome(metadata=metadata)
         names, omitted = collect_working_directory(self.peer, self.task)
-        error = f"{format_paths(omitted)} stayed in the workspace" if omitted else ""
+        place = f" on {self.peer.name}"
+        if self.task.is_own:  # Another peer is not told any local path.
+            place += f", {locate_working_directory(self.peer, self.task)}"
+        error = f"{format_paths(omitted)} stayed in the workspace{place}" if omitted else ""
         return AttemptOutcome(error=error, metadata=replace(metadata, files=names))
 
     def save_workspace(self, outcome: AttemptOutcome, *, was_refused: bool) -> AttemptOutcome:
