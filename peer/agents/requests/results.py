@@ -16,7 +16,7 @@ from __future__ import annotations
 from peer.agents.assignments.answers import compose_note
 from peer.agents.assignments.listings import queue_automatic
 from peer.agents.assignments.reports import store_watcher
-from peer.agents.requests.kinds import WorkKind, WorkResult
+from peer.agents.requests.kinds import Selection, WorkKind, WorkResult
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.attachments import register_attachments, screen_attachment, store_attachments
@@ -39,6 +39,7 @@ _ENDS = {
     "unanswered": "does not exist on this machine: adding it was interrupted, it was deleted, or "
     "you have moved since",
 }
+_RETRIABLE = ("failed", "cancelled")
 _INFLUENCE = "(No text. This author's words were an input of the task.)"
 
 
@@ -72,7 +73,16 @@ def apply_report(agent: LocalPeer, author: str, report: Signal) -> None:
     is_awaited = cause is not None and cause.state == "awaited" and report.step in _ENDS
     if cause and is_awaited and build_classifier(agent).is_owner(author):
         text = f"Your task {cause.subject[:8]} {_ENDS[report.step]}."
-        apply_event(agent, cause._replace(text=text), "arrive")
+        if report.step in _RETRIABLE and _is_restarted(agent, cause.subject):
+            agent.home[TurnStore].save_cause(cause._replace(text=""))  # It is watched again.
+        else:
+            apply_event(agent, cause._replace(text=text), "arrive")
+
+
+def _is_restarted(agent: LocalPeer, task_id: str) -> bool:
+    """Return whether a task was retried while the report of its end was under way."""
+    boards = (kind.list(agent, Selection((task_id,))) for kind in list_hooks(WorkKind))
+    return any(row.state not in _RETRIABLE for board in boards for row in board.requests)
 
 
 def send_reports(machine: LocalPeer) -> list[Signal]:
@@ -114,7 +124,7 @@ def _choose_step(
     has_ended = last_step in (*_ENDS, "answered")
     if result is None:
         return None if has_ended else "unanswered"
-    if result.state in ("failed", "cancelled"):
+    if result.state in _RETRIABLE:
         return "failed" if result.state == "failed" else "cancelled"
     if needs_answer and result.state == "done":
         return "answered"

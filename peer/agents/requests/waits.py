@@ -65,7 +65,9 @@ def add_wait(peer: LocalPeer, task_id: str, after: Sequence[Dependency]) -> None
 
 
 def await_task(agent: LocalPeer, task_id: str, after: Sequence[Dependency]) -> None:
-    """Let the running turn wait for its new task, and that for `after`. Requires a transaction."""
+    """Let the running turn wait for its task, and that for `after`. Requires a transaction."""
+    if earlier := agent.home[TurnStore].find_cause("task", task_id):  # The task is retried.
+        agent.home[TurnStore].remove_cause(earlier)
     await_outcome(agent, "task", task_id)
     if after:
         add_wait(agent, task_id, after)

@@ -39,7 +39,7 @@ class CodingTurnHooks(TurnHooks):
     awaited_work = MappingProxyType({"task": "waiting for its task"})
     command_hints = (
         "peer do TEXT (a background task; its end wakes you)",
-        "peer task show ID (or: log ID, tell ID TEXT, cancel ID)",
+        "peer task show ID (or: log ID, tell|answer ID TEXT, cancel|retry ID)",
     )
 
     def list_sections(self) -> Iterator[BriefingSection]:

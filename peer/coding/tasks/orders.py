@@ -16,6 +16,7 @@ from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission import commands, drafts
 from peer.coding.tasks.turns.task_records import get_own_task
+from peer.coding.tasks.turns.tasks import describe_cancellation, retry_own_task
 from peer.coding.tasks.wire.tasks import PLAN
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import require_user
@@ -108,32 +109,35 @@ def confirm_order(peer: LocalPeer, id: str, action: str) -> ControlResult | None
 
 
 def _apply_agents_order(agent: LocalPeer, id: str, order: Control) -> Task:
-    """Add a note to an unfinished task, or cancel it. Only the owner decides about a result."""
+    """Steer, answer, cancel or retry a task. Only the owner decides about a result."""
     action = order.action
-    if action not in ("tell", "cancel"):
+    if action == "retry":
+        return retry_own_task(agent, id)
+    if action not in ("tell", "answer", "cancel"):
         raise HumanNeededError(f"only your owner can {action} a task", "add a new task instead")
     refuse_secrets(agent, order.text, "the text")
-    text = validate_text(order.text) if order.text or action == "tell" else ""
+    text = validate_text(order.text) if order.text or action != "cancel" else ""
     if action == "cancel":
-        text = f"cancelled by {agent.name}" + (f": {text}" if text else "")
+        text = describe_cancellation(agent) + (f": {text}" if text else "")
     elif not get_authorization(agent).may_act:
         raise HumanNeededError("a steward has halted or removed you", "end the turn")
     with open_host(agent) as host:
         with host.home.transaction():
             task = get_own_task(agent, host, id)
-            if action == "tell" and task.origin.approval_reason:
+            if action != "cancel" and task.origin.approval_reason:
                 raise HumanNeededError(
                     f"the approval of task {task.id[:8]} covers only its first text",
                     "cancel it, and add a task with the whole text",
                 )
             notes = host.home[TaskStore].list_notes(task)
             latest = [note.text for note in notes if note.sender == agent.address][-1:]
-            if text in latest if action == "tell" else task.state == "cancelled":
+            is_repeated = text in latest and (action == "tell" or task.state != "needs_input")
+            if task.state == "cancelled" if action == "cancel" else is_repeated:
                 return task
             if task.is_finished:
                 raise UsageError(
                     f"task {task.id[:8]} has ended as {task.state}",
-                    "add a new task for further work",
+                    "retry it, or add a new task",
                 )
             commands.apply_command(host, task, action, text, {"agent": agent.name}, agent.address)
         return host.home[TaskStore].get(task.id)

@@ -218,19 +218,21 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
 
 def requests(
     peer: Peer,
-    action: Literal["list", "show", "log", "diff", "tell", "cancel", "retry", "take"] = "list",
+    action: Literal[
+        "list", "show", "log", "diff", "tell", "answer", "cancel", "retry", "take"
+    ] = "list",
     id: str = "",
     text: str = "",
 ) -> Iterator[str]:
     """List your open requests, tasks and routines, or act on one that you have or have started.
 
-    show gives a task's result and files. tell adds `text`. take claims an offer.
+    show gives a task's result and files. tell and answer send `text`. take claims an offer.
     """
-    if action in ("log", "diff", "tell"):
+    if action in ("log", "diff", "tell", "answer"):
         from peer.interfaces import orders  # noqa: PLC0415 - most turns give no order
 
         result: Result[Any]
-        if action == "tell":
+        if action in ("tell", "answer"):
             result = orders.order_work(peer.local, parse_id(id), action, validate_text(text))
         else:
             result = orders.read_work(peer.local, find_request(peer.local, parse_id(id)), action)

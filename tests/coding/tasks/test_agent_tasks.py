@@ -519,7 +519,7 @@ def test_agent_cannot_add_to_a_task_that_needs_an_approval(team: Team) -> None:
     assert isinstance(error, HumanNeededError)
 
 
-def test_tool_shows_adds_to_and_cancels_a_task(team: Team, tmp_path, monkeypatch) -> None:
+def test_tool_shows_adds_to_cancels_and_retries_a_task(team: Team, tmp_path, monkeypatch) -> None:
     task_id = add(team, "Count the invoices")
 
     def manage(turn: Turn) -> str:
@@ -532,14 +532,77 @@ def test_tool_shows_adds_to_and_cancels_a_task(team: Team, tmp_path, monkeypatch
                 list(tool("tell"))
             list(tool("tell", text="Only those of May"))
             list(tool("cancel"))
-            with pytest.raises(HumanNeededError):  # A retry would pass the guards against loops.
-                list(tool("retry"))
+            list(tool("retry"))
         return shown
 
     assert "Count the invoices" in act(team, manage)
     [task] = list_tasks(team)
-    assert task.state == "cancelled"
+    assert task.state == "open"
     assert [note.text for note in homes.list_task_notes(team[OWNER], task)] == ["Only those of May"]
+
+
+def fail(peer: LocalPeer, task: Task) -> AttemptOutcome:
+    return AttemptOutcome(error="no invoices", is_permanent=True)
+
+
+def test_agent_answers_the_question_of_its_task(team: Team) -> None:
+    task_id = add(team, "Count the invoices")
+    run_slot(team[OWNER], 0, lambda *_: AttemptOutcome(question="Of which month?"))
+    act(team, lambda turn: [operations.answer_task(turn.peer.local, task_id, "May") for _ in "12"])
+    [task] = list_tasks(team)
+    [note] = homes.list_task_notes(team[OWNER], task)
+    assert (task.state, note.sender, note.text) == ("open", team[AGENT].address, "May")
+
+
+def retry_on_failure(turn: Turn) -> str:
+    if turn.messages:
+        return delegate(turn)
+    [row] = turn.briefing.sections["tasks"]
+    with suppress(HumanNeededError):
+        if row["state"] == "failed":
+            operations.retry_task(turn.peer.local, row["id"])
+    return row["state"]
+
+
+@pytest.mark.parametrize(("failures", "last"), [(1, "done"), (4, "failed")])
+def test_agent_retries_its_task_within_a_limit_and_hears_of_each_end(
+    make_team, monkeypatch, failures: int, last: str
+) -> None:
+    monkeypatch.setattr(tasks, "MAX_ATTEMPTS", 2)
+    team = make_team(planner=retry_on_failure)
+    team.api().send(AGENT, "Do the books.")
+    for number in range(4):
+        team.run()
+        run_slot(team[OWNER], 0, fail if number < failures else lambda *_: AttemptOutcome())
+    assert [turn.summary for turn in team.list_turns(AGENT)][1:] == ["failed", last]
+
+
+def test_report_from_before_a_retry_does_not_end_the_wait(make_team) -> None:
+    team = make_team(planner=delegate)
+    team.api().send(AGENT, "Do the books.")
+    team.run()
+    run_slot(team[OWNER], 0, fail)
+    team.network.tick(OWNER)
+    submit_command(team[OWNER], list_tasks(team)[0], "retry")
+    team.run()
+    run_slot(team[OWNER], 0, fail)
+    team.run()
+    assert [turn.summary for turn in team.list_turns(AGENT)][1:] == ["failed: no invoices"]
+
+
+def test_agent_cannot_retry_a_task_that_its_owner_has_cancelled(team: Team) -> None:
+    """TEAM-82."""
+    task_id = add(team, "Count the invoices")
+    submit_command(team[OWNER], list_tasks(team)[0], "cancel")
+    error = act(team, lambda turn: operations.retry_task(turn.peer.local, task_id))
+    assert (type(error), list_tasks(team)[0].state) == (HumanNeededError, "cancelled")
+
+
+def test_retry_needs_room_in_the_agents_budget(team: Team) -> None:
+    task_id = add(team, "Count the invoices", budget=3)
+    run_slot(team[OWNER], 0, fail)
+    add(team, "Count the kettles", budget=3)
+    assert "budget" in str(act(team, lambda turn: operations.retry_task(turn.peer.local, task_id)))
 
 
 def test_agent_gets_the_files_of_its_task(team: Team) -> None:

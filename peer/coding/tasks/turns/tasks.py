@@ -8,7 +8,7 @@ knowledge. `supervision` stops it with the agent.
 Its cause is committed first, so a crash between the two databases leaves a cause without a task,
 which the host reports as missing, and never a task without a cause.
 
-The guards against a loop that creates work are all in `add_task`. A refusal is stored as a cause
+The guards against a loop that creates work are all in this module. A refusal is stored as a cause
 that starts no turn. Too many repetitions hold that cause, as too long a chain holds the end of a
 task. Either tells the owner, and the agent adds no further task until `peer agent resume`.
 """
@@ -38,11 +38,13 @@ from peer.coding.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.submission.awaited import add_awaited
+from peer.coding.tasks.submission.commands import apply_command
 from peer.coding.tasks.submission.input_files import read_input_files, refuse_credentials
 from peer.coding.tasks.submission.prepare import prepare_tasks
 from peer.coding.tasks.submission.request import NewTask
 from peer.coding.tasks.submission.submit import submit_tasks
 from peer.coding.tasks.turns.supervision import list_missing_grants
+from peer.coding.tasks.turns.task_records import get_own_task
 from peer.coding.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
 from peer.home import lock
 from peer.home.agent_facts import load_turn_origin
@@ -65,6 +67,7 @@ from soma_protocol.records import replace
 MAX_OPEN_TASKS = 5  # Both counts include subtasks.
 MAX_DAILY_TASKS = 20  # The budget alone would not stop an engine that costs nothing.
 MAX_REPETITIONS = 3  # Turns within `RECENT_DAYS` that try to repeat a task.
+MAX_ATTEMPTS = 10  # Only the owner retries a task that has had as many.
 RECENT_DAYS = 7
 MAX_RESULT_CHARS = 4_000  # For a task whose end has caused the turn.
 _MIN_BUDGET_MICRO_USD = 10_000
@@ -116,15 +119,7 @@ def add_task(
         raise UsageError("a simulation runs no tasks", "do the work in the turn")
     # A model may call several tools at once, and each call must see the tasks of the others.
     with lock.wait_for_lock(agent.folder, _TASKS_LOCK, lambda: None), open_host(agent) as host:
-        turn = find_calling_turn(agent)
-        if turn is None:
-            raise UsageError("the turn has ended, so it cannot add a task")
-        _require_not_held(agent)
-        if load_turn_origin(agent.home).is_confined:  # A task's agent recalls private insights.
-            raise HumanNeededError(
-                "a rule can send this request's replies, so its turns add no task",
-                "do the work in the turn, or tell your owner",
-            )
+        turn = _require_turn(agent)
         text = validate_text(text)
         refuse_secrets(agent, text, "the task")
         read_local_documents(agent)  # The charter may be newer than the last tick.
@@ -155,12 +150,63 @@ def add_task(
             raise
 
 
-def _require_not_held(agent: LocalPeer) -> None:
+def retry_own_task(agent: LocalPeer, task_id: str) -> Task:
+    """Requeue a task that has failed or that the agent has cancelled, and await its end again.
+
+    Raises:
+        UsageError: The task has another state, or a guard of `add_task` refuses it.
+        HumanNeededError: Only the owner can retry it.
+    """
+    assert agent.folder  # A simulated agent has no task.
+    with lock.wait_for_lock(agent.folder, _TASKS_LOCK, lambda: None), open_host(agent) as host:
+        turn, task = _require_turn(agent), get_own_task(agent, host, task_id)
+        read_local_documents(agent)
+        _refuse_stale(agent, turn, task.origin.goal)
+        _check_counts(agent, host)
+        spent = budgets.sum_cost(host, task)
+        _choose_budget(agent, host, max(task.options.budget - spent, 1) / 1e6)
+        rule = _find_approval_rule(agent, host, task.method)
+        with host.home.transaction():
+            task = host.home[TaskStore].get(task.id)
+            if task.state not in ("failed", "cancelled"):
+                raise UsageError(f"task {task.id[:8]} has neither failed nor been cancelled")
+            is_own_doing = task.reason.startswith(describe_cancellation(agent))
+            obstacles = {
+                "you have not cancelled it": task.state == "cancelled" and not is_own_doing,
+                "it needs an approval": rule or task.origin.approval_reason,
+                "it has spent its budget": spent >= task.options.budget,
+                f"it has had {task.attempt} attempts": task.attempt >= MAX_ATTEMPTS,
+            }
+            if reason := next(filter(obstacles.get, obstacles), ""):
+                raise HumanNeededError(f"only your owner can retry task {task.id[:8]}: {reason}")
+            apply_command(host, task, "retry", "", {"agent": agent.name}, agent.address)
+            with agent.home.transaction():
+                waits.await_task(agent, task.id, ())
+        waits.watch_new_task(agent, host, task.id)
+        return host.home[TaskStore].get(task.id)
+
+
+def describe_cancellation(agent: LocalPeer) -> str:
+    """Return the start of the reason of a task that an agent cancels."""
+    return f"cancelled by {agent.name}"
+
+
+def _require_turn(agent: LocalPeer) -> TurnRecord:
+    """Return the calling turn, or raise `SomaError` unless it may start tasks."""
+    turn = find_calling_turn(agent)
+    if turn is None:
+        raise UsageError("the turn has ended, so it cannot add a task")
     if waits.has_held_task(agent):
         raise HumanNeededError(
             "your tasks are stopped, because they may be a loop",
             f"your owner can allow more with `peer agent resume {agent.name}`",
         )
+    if load_turn_origin(agent.home).is_confined:  # A task's agent recalls private insights.
+        raise HumanNeededError(
+            "a rule can send this request's replies, so its turns add no task",
+            "do the work in the turn, or tell your owner",
+        )
+    return turn
 
 
 def _resolve_repository(agent: LocalPeer, repository: str) -> str:
@@ -307,6 +353,20 @@ def _choose_budget(agent: LocalPeer, host: LocalPeer, dollars: float) -> int:
     return budget
 
 
+def _find_approval_rule(agent: LocalPeer, host: LocalPeer, method: str) -> str:
+    """Apply the agent's own charter, which may be stricter than its host's, to a task's method.
+
+    Returns:
+        The rule that demands a steward's approval, or "".
+    """
+    decision = evaluate_run_policy(agent, [method, AGENT] if uses_agent(host, method) else [method])
+    if decision.verdict == "forbidden":
+        raise HumanNeededError(decision.rule, "only a steward can change that")
+    if not get_authorization(agent).may_act:
+        raise HumanNeededError("a steward has halted or removed you", "end the turn")
+    return decision.rule if decision.verdict == "approve" else ""
+
+
 def _submit(
     agent: LocalPeer,
     host: LocalPeer,
@@ -317,13 +377,8 @@ def _submit(
     *,
     risky: bool,
 ) -> Task:
-    """Apply the agent's own charter, which may be stricter than its host's, and add the task."""
-    methods = [request.method, AGENT] if uses_agent(host, request.method) else [request.method]
-    decision = evaluate_run_policy(agent, methods)
-    if decision.verdict == "forbidden":
-        raise HumanNeededError(decision.rule, "only a steward can change that")
-    if not get_authorization(agent).may_act:
-        raise HumanNeededError("a steward has halted or removed you", "end the turn")
+    """Add the task, and let the turn wait for it."""
+    rule = _find_approval_rule(agent, host, request.method)
     reason = f"{agent.name} marked the task as risky" if risky else ""
     dependencies = waits.find_dependencies(agent, request.after)
     questions = [each for each in dependencies if each.kind == "request"]
@@ -342,7 +397,7 @@ def _submit(
         request=turn.request_id,
         goal=next(iter(request.options.labels), served.goal if served else ""),
         project=served.project if served else "",
-        approval_reason=decision.rule if decision.verdict == "approve" else reason,
+        approval_reason=rule or reason,
     )
     if attach and origin.approval_reason:
         raise UsageError(
