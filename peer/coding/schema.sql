@@ -218,7 +218,7 @@ CREATE INDEX IF NOT EXISTS task_queue ON task (
         AND coalesce(json_extract(code, '$.first_revision'), 0) = 0),
     id
 ) WHERE json_extract(code, '$.queue') IS NOT NULL;
--- The board reads these two, so that it costs the same however many tasks have finished.
+-- Lists and ticks read these three, so that they cost the same however many tasks have finished.
 CREATE INDEX IF NOT EXISTS task_unsettled ON task (row_id) WHERE state <> 'done' AND state <> 'cancelled';
 CREATE INDEX IF NOT EXISTS task_checkable ON task (row_id)
     WHERE state = 'done' AND CASE WHEN json_extract(code, '$.landed[0]') IS NOT NULL
@@ -227,6 +227,9 @@ CREATE INDEX IF NOT EXISTS task_checkable ON task (row_id)
     ELSE json_extract(origin, '$.review_of') IS NULL
         AND coalesce(iif(json_extract(options, '$.kind') IS 'report', NULL, json_extract(code, '$.queue')),
             json_extract(options, '$.check')) IS NOT NULL END;
+CREATE INDEX IF NOT EXISTS task_changing ON task (row_id) WHERE coordinator <> ''
+    AND (state <> 'done' AND state <> 'cancelled' OR pending_commands <> '[]' OR revision < 0
+        OR term < json_extract(origin, '$.announced_term'));
 -- Every idle tick looks for tasks in these states.
 CREATE INDEX IF NOT EXISTS task_awaiting_peer ON task (state) WHERE state = 'submitted' OR state = 'reviewing';
 

@@ -57,7 +57,8 @@ def is_check_due(peer: LocalPeer) -> bool:
     elapsed_ms = peer.clock.wall_ms() - peer.home.state.get(state_keys.LAST_WALL_MS)
     return abs(elapsed_ms) > _SILENCE_CHECK_INTERVAL_MS and any(
         task.state not in SETTLED_STATES or task.pending_action not in (None, "merged")
-        for task in peer.home[TaskStore].list_own_replicas()
+        for task in peer.home[TaskStore].list_changing_replicas()
+        if task.is_own
     )
 
 

@@ -127,6 +127,7 @@ CREATE TABLE listing (
     UNIQUE (id, is_local)
 );
 CREATE INDEX listing_finished ON listing (finished_at);
+CREATE INDEX listing_local ON listing (row_id) WHERE is_local;
 
 -- The messages that the user has read here (`is_local`), or read or answered on another machine.
 CREATE TABLE inbox_mark (

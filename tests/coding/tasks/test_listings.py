@@ -165,6 +165,30 @@ def test_new_machine_gets_one_page_and_idle_ticks_write_nothing():
     assert network.record_round_writes() == []
 
 
+def test_idle_tick_and_lists_read_no_finished_task():
+    network = make_pair(make_squad_network())
+    laptop, server = network.peers["kay"], network.peers["scout"]
+
+    def tick_and_list():
+        homes.update_task(laptop, scheduled, reason="")  # This empties the cache of queries.
+        network.tick("kay")
+        list_tasks.run(laptop, {})
+        load_board(laptop)
+
+    def count_steps_after(count):
+        for peer, other in ((laptop, server), (server, laptop)):
+            for number in range(count):
+                coordinator = other.address if number % 2 else ""
+                task = add_local(peer, "Quick.")
+                homes.update_task(peer, task, state="done", coordinator=coordinator)
+        network.run_rounds(6)
+        return homes.count_query_steps(laptop, tick_and_list)
+
+    scheduled = add_local(laptop, "Later.", every="0 0 29 2 *")
+    few = count_steps_after(2)
+    assert count_steps_after(100) < few + 100
+
+
 def test_failure_with_control_characters_is_listed(night):
     task = add_local(night["scout"], "Paint \x1b[31mred.")
     homes.update_task(night["scout"], task, state="failed", reason="\x1b[31mno\x00 paint")

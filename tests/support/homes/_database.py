@@ -114,6 +114,16 @@ def trace_statements(owner: HomeOwner, action: Callable[[], object]) -> list[str
     return statements
 
 
+def count_query_steps(owner: HomeOwner, action: Callable[[], object]) -> int:
+    """Return the number of SQLite's steps for `action`, at least one for each row that it reads."""
+    steps: list[None] = []
+    connection = _get_home(owner).db._connection
+    connection.set_progress_handler(lambda: steps.append(None), 1)
+    action()
+    connection.set_progress_handler(None, 1)
+    return len(steps)
+
+
 def back_up(owner: HomeOwner, path: str) -> None:
     """Copy all committed data to a new file."""
     _get_home(owner).db._connection.execute("VACUUM INTO ?", (path,))

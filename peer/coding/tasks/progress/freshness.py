@@ -25,11 +25,12 @@ def find_record_lag(peer: LocalPeer) -> str | None:
         return "messages about tasks are still unprocessed; run `peer tick`"
     if peer.home.problems.get_outage() and peer.home[TaskStore].has_shared():
         return machines.describe_outage(peer, "unknown").reason
-    replicas = peer.home[TaskStore].list_replicas()
     delayed = set(peer.home.state.list_suffixes(state_keys.DOWNLOAD_BLOCKED_TICK))
+    replicas = peer.home[TaskStore].list_replicas() if delayed else []
     if any(delayed.intersection((task.coordinator, *task.standbys)) for task in replicas):
         return "a message from a coordinator is waiting for its attachments"
-    reasons = (_find_replica_lag(peer, task) for task in replicas)
+    changing = peer.home[TaskStore].list_changing_replicas()
+    reasons = (_find_replica_lag(peer, task) for task in changing)
     return next(filter(None, reasons), None)
 
 

@@ -37,8 +37,9 @@ def supervise_coordinators(peer: LocalPeer) -> list[str]:
     """
     reports = takeover.resubmit_lost_tasks(peer)
     own: dict[_Line, list[Task]] = {}
-    for task in peer.home[TaskStore].list_own_replicas():
-        if task.options.squad and _needs_coordinator(task) and not is_unaccepted(task):
+    for task in peer.home[TaskStore].list_changing_replicas():
+        is_own_squad_task = task.is_own and task.options.squad
+        if is_own_squad_task and _needs_coordinator(task) and not is_unaccepted(task):
             own.setdefault(_get_own_line(task), []).append(task)
     entries: dict[_Line, list[StandbyEntry]] = {}
     for entry in peer.home[StandbyStore].list_active():

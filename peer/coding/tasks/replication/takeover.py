@@ -472,11 +472,9 @@ def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
 
 def resubmit_lost_tasks(peer: LocalPeer) -> list[str]:
     """Submit tasks again to each coordinator that has lost them, and return report lines."""
-    by_coordinator: dict[str, list[Task]] = {}
-    for task in peer.home[TaskStore].list_own_replicas(include_archived=True):
-        if not is_unaccepted(task) and task.origin.announced_term <= task.term:
-            by_coordinator.setdefault(task.coordinator, []).append(task)
-    reports = (_resubmit_if_lost(peer, *group) for group in by_coordinator.items())
+    state = peer.home.state
+    addresses = {*state.list_suffixes(COORDINATOR_EPOCH), *state.list_suffixes(RESIGNED_TERM)}
+    reports = (_resubmit_if_lost(peer, address) for address in sorted(addresses))
     return list(filter(None, reports))
 
 
@@ -501,7 +499,7 @@ def recall_tasks(peer: LocalPeer, address: str, reason: str) -> list[str]:
     return [f"{reason}; {peer.short_name(new)} took over your tasks"] if tasks else []
 
 
-def _resubmit_if_lost(peer: LocalPeer, address: str, tasks: Sequence[Task]) -> str | None:
+def _resubmit_if_lost(peer: LocalPeer, address: str) -> str | None:
     """Submit the user's tasks again if their coordinator has a new epoch or has resigned."""
     state = peer.home.state
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
@@ -509,6 +507,14 @@ def _resubmit_if_lost(peer: LocalPeer, address: str, tasks: Sequence[Task]) -> s
     is_reset = neighbour is not None and known_epoch not in (None, neighbour.epoch)
     known_term = state.get(RESIGNED_TERM[address])
     if not is_reset and not known_term:
+        return None
+    tasks = [
+        task
+        for task in peer.home[TaskStore].list_own_replicas(include_archived=True)
+        if task.coordinator == address
+        if not is_unaccepted(task) and task.origin.announced_term <= task.term
+    ]
+    if not tasks:
         return None
     with peer.home.transaction():
         state.delete(RESIGNED_TERM[address])

@@ -246,9 +246,9 @@ class TaskStore(TaskHistory):
 
     def list_recent(self, since_ms: int) -> list[Task]:
         """Return the tasks completed since a time and all queued or running ones, newest first."""
-        where = "(state = 'done' AND since_ms >= ?) OR state IN"
-        where += " ('submitted', 'waiting', 'open', 'running', 'merging', 'reviewing')"
-        return self._select(f"{where} ORDER BY row_id DESC", since_ms)
+        done = self._select(f"{_FINISHED} AND state = 'done' AND since_ms >= ?", since_ms)
+        states: list[State] = ["submitted", "waiting", "open", "running", "merging", "reviewing"]
+        return sorted(done + self.list_by_state(states), key=lambda task: -task.row_id)
 
     def list_by_agent(self, name: str) -> list[Task]:
         """Return the tasks that an agent's turns have added, with their subtasks, newest first."""
@@ -411,7 +411,9 @@ class TaskStore(TaskHistory):
 
     def list_dispatched(self) -> list[Task]:
         """Return the tasks that are running on another peer rather than on this one."""
-        return self._select("state = 'running' AND assignee IS NOT NULL ORDER BY row_id")
+        return self._select(
+            f"{_UNSETTLED} AND state = 'running' AND assignee IS NOT NULL ORDER BY row_id"
+        )
 
     def count_assigned(self, worker: str) -> int:
         """Count the running tasks that this peer has assigned to the peer with a full address."""
@@ -425,8 +427,8 @@ class TaskStore(TaskHistory):
     def list_foreign(self, local_address: str) -> list[Task]:
         """Return the unfinished tasks that this peer coordinates or runs for another peer."""
         return self._select(
-            f"{_FOREIGN} AND NOT {_FINISHED} AND ({_CHANGES_LOCALLY} OR (state = 'running'"
-            " AND assignee = ?)) ORDER BY row_id",
+            f"{_UNSETTLED} AND state <> 'failed' AND {_FOREIGN} AND ({_CHANGES_LOCALLY}"
+            " OR (state = 'running' AND assignee = ?)) ORDER BY row_id",
             local_address,
             cached=True,
         )
@@ -448,6 +450,17 @@ class TaskStore(TaskHistory):
         """Return the tasks that other peers coordinate."""
         return self._select(f"{_FOREIGN} AND coordinator <> ''")
 
+    def list_changing_replicas(self) -> list[Task]:
+        """Return the replicas that are unsettled or await a record from their coordinator.
+
+        The condition must match the index `task_changing`.
+        """
+        return self._select(
+            f"coordinator <> '' AND ({_UNSETTLED} OR pending_commands <> '[]' OR revision < 0"
+            " OR term < json_extract(origin, '$.announced_term')) ORDER BY row_id",
+            cached=True,
+        )
+
     def list_own_replicas(self, *, include_archived: bool = False) -> list[Task]:
         """Return the user's tasks that other peers coordinate, each after its dependencies."""
         condition = f"{_FOREIGN} AND submitter = '' AND (? OR NOT {ARCHIVED}) ORDER BY row_id"
@@ -455,11 +468,8 @@ class TaskStore(TaskHistory):
 
     def count_local_active(self) -> int:
         """Count the tasks that are running locally or waiting only for a free worker."""
-        sql = (
-            f"SELECT count(*) FROM task WHERE (({_OPEN_LOCALLY}) OR (state = 'running'"
-            " AND assignee IS NULL))"
-        )
-        return int(self._db.read_cached(sql)[0][0])
+        where = f"{_UNSETTLED} AND state IN ('open', 'running') AND assignee IS NULL"
+        return int(self._db.read_cached(f"SELECT count(*) FROM task WHERE {where}")[0][0])
 
     def set_assignee(self, task: Task, assignee: str | None = LOCAL_WORKERS) -> None:
         """Reserve an open task for a peer, or release it to the local workers."""
@@ -786,7 +796,7 @@ class TaskStore(TaskHistory):
     def list_open_reviews(self) -> list[Task]:
         """Return the unfinished or failed reviews that this peer coordinates or has asked for."""
         return self._select(
-            "cause IS NOT NULL AND state NOT IN ('done', 'cancelled')"
+            f"{_UNSETTLED} AND +cause IS NOT NULL"
             " AND json_extract(origin, '$.review_of') IS NOT NULL ORDER BY row_id",
             cached=True,
         )
