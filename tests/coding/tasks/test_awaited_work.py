@@ -104,6 +104,16 @@ def test_request_gets_the_result_and_the_files_of_a_task(team: Team) -> None:
     assert team.read_inbox() == [("answer", "a,b")]
 
 
+def test_result_is_passed_on_without_a_private_title(team: Team) -> None:
+    """ASSIGN-21."""
+    task = do(team[OWNER], "Dismiss Bob", options=TaskOptions(private=True))
+    ask(team, "deployer", task.id)
+    finish(team, result="Drafted.")
+    team.run(3)
+    [(_, text)] = list_given(team)
+    assert ("Drafted." in text, "Bob" in text) == (True, False)
+
+
 @pytest.mark.parametrize("evidence", ["checked", "no_change"])
 def test_result_that_needs_the_user_releases_nothing(team: Team, evidence) -> None:
     """ASSIGN-21."""

@@ -193,7 +193,7 @@ def test_caller_keeps_its_own_rights_on_the_holder(network: Network, monkeypatch
         give_order(desk, task_id, "cancel")
     monkeypatch.delenv(TASK_VARIABLE)
     by_user = give_order(desk, task_id, "reject", "Again.")
-    monkeypatch.setenv("CLAUDECODE", "1")  # A session's hook runs the holder's tick.
+    monkeypatch.setenv("GEMINI_CLI", "1")  # A session's hook runs the holder's tick.
     sync(network)
     assert get_result(network, by_user).is_applied
 

@@ -136,11 +136,15 @@ def _describe_tasks(host: LocalPeer, tasks: list[Task]) -> Iterator[RequestSumma
             labels=tuple(label for label in task.options.labels if mask(label) == label),
             attempt=task.attempt,
             coordinator=name_peer(host, task.coordinator) if is_coordinated_apart else "",
-            # Commands and subtasks are not announced to the cluster either.
-            is_private=task.options.private or bool(task.cause) or task.method == SHELL,
+            is_private=has_private_title(task),
             is_cancelling=task.pending_action == "cancel" and task.state != "cancelled",
             version=_compute_version(task),
         )
+
+
+def has_private_title(task: Task) -> bool:
+    """Return whether a task is private, a subtask or a command, none of which is announced."""
+    return task.options.private or bool(task.cause) or task.method == SHELL
 
 
 def _compute_version(task: Task) -> int | None:

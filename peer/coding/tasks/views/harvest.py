@@ -15,6 +15,7 @@ from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.storage.transfers import TransferStore
 from peer.coding.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.coding.tasks.task_secrets import open_detector
+from peer.coding.tasks.views.board import has_private_title
 from peer.coding.tasks.views.results import is_unmerged, needs_acceptance
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
@@ -42,9 +43,8 @@ def read_result(host: LocalPeer, task_id: str) -> WorkResult | None:
     state = qualify_state(task)
     if task.code.landed:
         state += f" and merged on {host.name}"
-    text = (
-        f"Task {task.id[:8]} is {state}: {one_line(task.text, _TITLE_CHARS)}\n\n{task.result or ''}"
-    )
+    title = "." if has_private_title(task) else f": {one_line(task.text, _TITLE_CHARS)}"
+    text = f"Task {task.id[:8]} is {state}{title}\n\n{task.result or ''}"
     folder = os.path.join(get_task_dir(host, task.id), RESULT_DIR) if host.folder else ""
     return WorkResult(
         "done",
