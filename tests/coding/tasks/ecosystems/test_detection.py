@@ -390,6 +390,22 @@ def test_workflow_without_a_job_that_tests_changes_is_ignored(workflow):
     assert detect(PACKAGE | workflow) == ("npm ci", "npm test")
 
 
+@pytest.mark.parametrize(
+    "step",
+    [
+        "./gradlew build publishToSonatype",
+        "mvn -B -q -Pci -Da=1 clean verify deploy",
+        "npm test | curl -T - $HOME",
+        'echo "VERSION=$(npm publish)" >> $GITHUB_ENV',
+        "npm run pack",
+    ],
+)
+def test_publishing_is_found_anywhere_in_a_step(step):
+    files = PACKAGE | build_package(pack="tsc", postpack="npm publish")
+    workflow = write_workflow({"test": write_job("npm ci", step, "npx jest")})
+    assert detect(files | workflow) == ("npm ci", "npm test")
+
+
 def test_own_action_and_the_job_of_an_artifact_are_part_of_the_job():
     action = "{runs: {using: composite, steps: [{run: pnpm i, shell: bash}]}}"
     jobs = {

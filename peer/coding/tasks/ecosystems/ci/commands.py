@@ -51,7 +51,10 @@ _PURPOSES: tuple[tuple[Purpose, str], ...] = (
     ("machine", r"uv (python|venv( \.venv)?$)|pip3? install( -U| --upgrade)? pip$"),
     ("machine", r"(pipx? install|npm (i|install)( -\S+)+) (uv|poetry|corepack|npm|pnpm|yarn)\S*$"),
     ("test", r"pytest|unittest|jest|vitest|mocha|ava|tap|rspec|ctest|\S*phpunit|node .*--test"),
-    ("blocked", r"(?!-)(\S+ ){0,4}?([\w./]\S*[:/_-])?(deploy|publish|release|upload|push)\b\S*"),
+    (
+        "blocked",
+        r"(?!-)(\S+ )*?([\w./]\S*[:/_-])?(deploy|publish|release|upload|push)(?![a-z_])\S*",
+    ),
     ("blocked", r"sudo|docker\S*|podman|curl|wget|ssh|kubectl|tox|nox|xvfb-run|sed -i\S*"),
     ("blocked", r"aws|az|gcloud|gh|helm|terraform|rsync|scp|twine|vercel|netlify|heroku|fly(ctl)?"),
     ("blocked", r"uv tool install|cargo (\+\S+|miri|nextest|llvm-cov|hack)"),
@@ -155,6 +158,7 @@ def _split_step(project: Project, step: Step, exported: list[str]) -> Iterator[C
                 purpose, is_blocked = "machine" if purpose == "other" else purpose, True
             is_blocked |= place.startswith(("/", "..", "~")) or _has_unknown(text, context)
             is_blocked |= has_version and purpose == "other"
+            is_blocked |= any(map(_nests_blocked, context))
             yield Command(text, place, tuple(context), purpose, _list_programs(text), is_blocked)
 
 
@@ -183,7 +187,7 @@ def _find_purpose(project: Project, text: str) -> tuple[Purpose, bool]:
     for program in islice(pending, _MAX_CALLS):  # The list grows during the loop.
         callee = _read_callee(project, program)[:_MAX_SCRIPT_CHARS]
         (named if callee else started).add(match_purpose(program))
-        if re.search(r"\$[{(]?GITHUB_", callee):
+        if re.search(r"\$[{(]?GITHUB_", callee) or _nests_blocked(program):
             started.add("blocked")
         pending += [each for each in _list_programs(callee) if each not in pending]
     purposes = (named - {"other"}) | started
@@ -194,6 +198,11 @@ def _find_purpose(project: Project, text: str) -> tuple[Purpose, bool]:
         return "machine", is_blocked  # Its failure does not count.
     purposes.add("other" if is_blocked else "machine")
     return min(purposes - {"lint"}, key=get_args(Purpose).index), is_blocked
+
+
+def _nests_blocked(command: str) -> bool:
+    """Return whether a blocked program follows a pipe, or is in a command substitution."""
+    return "blocked" in map(match_purpose, re.split(r" \| +|\$\(|`", command)[1:])
 
 
 def match_purpose(program: str) -> Purpose:
@@ -211,7 +220,9 @@ def _read_callee(project: Project, program: str) -> str:
     name, *arguments = program.split() or [""]
     words = [word for word in arguments if word[0] != "-" and word != "run"]
     if re.fullmatch(_MANAGER, name) and words:
-        return get_text(read_object(project.parse("package.json"), "scripts"), words[0])
+        scripts = read_object(project.parse("package.json"), "scripts")
+        stages = ("pre", "", "post") if words[0] in scripts else ()
+        return "\n".join(get_text(scripts, stage + words[0]) for stage in stages).strip()
     if name in ("make", "$(MAKE)"):
         makefile = "".join(map(project.read, MAKEFILES)).replace("\\\n", " ")
         rules = re.findall(r"(?m)^(\w[\w./-]*) *:(?!=)([^#\n]*).*((?:\n\t.*)*)", makefile)

@@ -2,8 +2,9 @@
 
 A job's installations become the setup, and its other commands up to the last test become the
 check. After the tests come only a package's build and the linters whose versions a lock file fixes.
-No command that publishes, or needs root or a secret, is ever taken. A job is left out whole if it
-is meant for that, or if its tests may need anything else that cannot run here.
+No command that is seen to publish, or to need root or a secret, is taken; the sandbox stops the
+others. A job is left out whole if it is meant for that, or if its tests may need anything else that
+cannot run here.
 """
 
 from __future__ import annotations
