@@ -1,9 +1,10 @@
-"""An idle tick and `peer request list` in a team of five, with little work and with much."""
+"""The CPU time of an idle tick and both lists in a team of five, with little work and with much."""
 
 from __future__ import annotations
 
 import json
 import os
+import resource
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -13,7 +14,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from benchmarks.agents import Machine
-from benchmarks.measure import Target, compare, measure
+from benchmarks.measure import Target, compare
 from peer import Peer, Turn
 from peer.agents.connections.clients import open_transport
 from peer.agents.requests.board import load_board
@@ -26,6 +27,7 @@ from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.wire.task_records import TaskCode
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.usage import RunUsage, UsageStore
 from peer.service.tick.phases import run_tick
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.messages import Question
@@ -35,11 +37,16 @@ AGENTS = tuple(f"agent{number}" for number in range(5))
 SIZES = {"10 and 2": (10, 2), "10,000 and 200": (10_000, 200)}  # Finished and waiting.
 FEW, MANY = SIZES
 BOUND = 1.5
-DAILY_REQUESTS = 25  # For each agent, so that the large history spans 80 days.
+DAYS = 30  # The finished work is spread over these.
+BOOKINGS = [
+    (project, goal, model)
+    for project, goal in (("acme", "launch"), ("birch", "support"), ("cedar", "growth"))
+    for model in ("large", "small")
+]
 CONNECTION = '[connections.shop]\nurl = "http://127.0.0.1:9"\n'
 TARGETS = (
     f"with {MANY} finished and waiting requests, and as many finished tasks on each of two"
-    f" machines, an idle tick and both lists take at most {BOUND} times as long as with {FEW}",
+    f" machines, an idle tick and both lists take at most {BOUND} times the CPU time with {FEW}",
 )
 
 
@@ -72,10 +79,27 @@ def _ask(host: LocalPeer, name: str, texts: list[str]) -> None:
         send_items(host, [name], [Question(text=text) for text in texts])
 
 
+def _add_runs(peer: LocalPeer, sql: str) -> None:
+    """Give a run to each turn or task that a query selects, up to the present hour."""
+    store, now_ms, rows = peer.home[UsageStore], peer.clock.wall_ms(), peer.home.db.read(sql)
+    with peer.home.transaction():
+        for number, (turn_id, task_row_id, request_id) in enumerate(rows):
+            at_ms = now_ms - DAYS * DAY_MS * (len(rows) - number) // len(rows)
+            project, goal, model = BOOKINGS[number % len(BOOKINGS)]
+            work = {"turn_id": turn_id, "task_row_id": task_row_id, "request_id": request_id}
+            agent = peer.name if turn_id else ""
+            run_id = store.add_run(
+                "builtin", model, at_ms, agent=agent, project=project, goal=goal, **work
+            )
+            store.update_run(run_id, None, RunUsage(3000 + number, 1000 + number))
+            store.end_run(run_id, "", at_ms)
+
+
 def _finish_requests(host: LocalPeer, agent: LocalPeer, count: int) -> None:
     """Let an agent answer questions, and date each day's batch back by a further day."""
-    for start in range(0, count, DAILY_REQUESTS):
-        numbers = range(start, min(start + DAILY_REQUESTS, count))
+    daily = count // DAYS + 1
+    for start in range(0, count, daily):
+        numbers = range(start, min(start + daily, count))
         _ask(host, agent.name, [f"What is the state of order {number}?" for number in numbers])
         run_tick(agent)
         while turn := lifecycle.begin_turn(agent):
@@ -86,31 +110,39 @@ def _finish_requests(host: LocalPeer, agent: LocalPeer, count: int) -> None:
             agent.home.db.write(
                 "UPDATE turn SET started_at = started_at - ?1, ended_at = ended_at - ?1", DAY_MS
             )
+    _add_runs(agent, "SELECT id, 0, request_id FROM turn")
     with host.home.transaction():
         unread = host.home.messages.list_inbox(include_read=False, limit=count)
         host.home.messages.mark_read([each.row_id for each in unread], host.clock.wall_ms())
 
 
-def _finish_tasks(machine: LocalPeer, count: int) -> None:
-    """Add yesterday's tasks: reports, merged changes and cancelled ones. One stays scheduled."""
-    store, then_ms = machine.home[TaskStore], machine.clock.wall_ms() - DAY_MS
+def _finish_tasks(machine: LocalPeer, other: LocalPeer, count: int) -> None:
+    """Add reports, merged changes and cancelled tasks, of which another machine coordinated half.
+
+    One more task stays scheduled.
+    """
+    store, now_ms = machine.home[TaskStore], machine.clock.wall_ms()
     merged = TaskCode(queue="0" * 32, landed=("0" * 40,), merged=True)
     with machine.home.transaction():
         for number in range(count + 1):
+            then_ms = now_ms - (DAYS - 1) * DAY_MS * (count - number) // count
             task_id = canonical.encode_base32(machine.entropy.random_bytes(16))
             task = store.insert_task(task_id, f"Fix {number}.", "agent", TaskOptions(), then_ms)
             if number == count:
                 store.update(task.row_id, state="scheduled", not_before_ms=then_ms + 9 * DAY_MS)
             else:
                 store.update(task.row_id, state="done" if number % 10 else "cancelled")
+                store.update(task.row_id, coordinator=other.address if number % 4 < 2 else "")
             if number % 2:
                 store.set_code(task, merged)
+    _add_runs(machine, "SELECT 0, row_id, '' FROM task WHERE state <> 'scheduled'")
 
 
 def _add_server(machine: Machine, host: LocalPeer, finished: int) -> None:
     """Join a second machine of the user, and let both list their tasks to each other."""
     invite = [*machine.command, "member", "invite", "server", "--mine", "--json"]
-    code = json.loads(subprocess.check_output(invite, env=machine.environment))["code"]
+    output = subprocess.check_output(invite, env=machine.environment, stderr=subprocess.DEVNULL)
+    code = json.loads(output)["code"]
     home = str(machine.top / "server")
     machine.run(
         "join", str(machine.top / "net"), "--code", code, "--every", "never", "--home", home
@@ -118,8 +150,8 @@ def _add_server(machine: Machine, host: LocalPeer, finished: int) -> None:
     for arguments in (("tick",), ("tick", "--home", home)) * 2:
         machine.run(*arguments)
     with Peer.open(name="server", home=home) as server:
-        for peer in (host, server.local):
-            _finish_tasks(peer, finished)
+        _finish_tasks(host, server.local, finished)
+        _finish_tasks(server.local, host, finished)
         for peer in (host, server.local) * (finished // MAX_LISTINGS_PER_TICK + 4):
             run_tick(peer)
     assert len(load_board(host, kind="task", include_finished=True).requests) == 2 * finished + 2
@@ -157,15 +189,23 @@ def _build_team(top: Path, finished: int, waiting: int) -> Machine:
     return machine
 
 
+def _measure_cpu(machine: Machine, *command: str) -> float:
+    """Return the CPU seconds of a command, as a whole process with its output."""
+    before = resource.getrusage(resource.RUSAGE_CHILDREN)
+    machine.run(*command)
+    after = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
+
+
 def run(rounds: int) -> None:
-    """Print the times of the commands, each as a whole process with its output."""
+    """Print the CPU times of the commands."""
     with tempfile.TemporaryDirectory(prefix="requests-") as top:
         machines = {
             label: _build_team(Path(top, str(size[0])), *size) for label, size in SIZES.items()
         }
-        for command in (("tick",), ("request", "list"), ("task", "list")):
+        for command in (("tick", "--all"), ("request", "list"), ("task", "list")):
             trials = {
-                label: partial(measure, partial(machine.run, *command))
+                label: partial(_measure_cpu, machine, *command)
                 for label, machine in machines.items()
             }
             compare(f"peer {' '.join(command)}", FEW, trials, [Target(MANY, at_most=BOUND)], rounds)
