@@ -16,8 +16,9 @@ from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.storage.worker_files import slot_lock_name
 from peer.coding.tasks.submission.commands import submit_command
+from peer.coding.tasks.views.progress import list_pending_tasks
 from peer.coding.tasks.views.report import build_report
-from peer.coding.tasks.views.tasks import summarize_task
+from peer.coding.tasks.views.tasks import count_displayed_states, summarize_task
 from peer.home import lock
 from peer.home.caller import UNREGISTERED, Caller
 from peer.interfaces.views.action_items import list_action_items
@@ -206,6 +207,15 @@ def test_result_without_its_commits_is_not_ready_to_merge(network: Network, task
     assert assess(network, task) == ("unknown", "commits_missing", "scout")
     report = build_report(core, 24)
     assert not report.ready + report.not_ready
+    assert count_displayed_states(core) == {"unknown": 1}
+
+
+def test_search_for_stalled_tasks_reads_no_finished_task(network: Network, task: Task) -> None:
+    core = network.peers["core"]
+    for number in range(200):
+        finished = homes.add_task(core, f"{number:026}", "Quick.", network.clock.wall_ms())
+        homes.update_task(core, finished, state="done", coordinator=task.coordinator)
+    assert homes.count_query_steps(core, lambda: list_pending_tasks(core)) < 400
 
 
 @pytest.mark.costly

@@ -461,6 +461,11 @@ class TaskStore(TaskHistory):
             cached=True,
         )
 
+    def list_open_replicas(self) -> list[Task]:
+        """Return the changing replicas, and the user's whose results may still be in transit."""
+        tasks = [*self.list_changing_replicas(), *self.list_checkable_results()]
+        return list({task.id: task for task in tasks if task.is_replica}.values())
+
     def list_own_replicas(self, *, include_archived: bool = False) -> list[Task]:
         """Return the user's tasks that other peers coordinate, each after its dependencies."""
         condition = f"{_FOREIGN} AND submitter = '' AND (? OR NOT {ARCHIVED}) ORDER BY row_id"

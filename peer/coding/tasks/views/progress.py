@@ -50,8 +50,8 @@ def list_pending_tasks(peer: LocalPeer) -> list[Task]:
     tasks = [task for task in reversed(active) if task.is_own or task.is_coordinated_here]
     tasks += [
         task
-        for task in store.list_own_replicas()
-        if has_unconfirmed_command(task) or lacks_commits(peer, task)
+        for task in store.list_open_replicas()
+        if task.is_own and (has_unconfirmed_command(task) or lacks_commits(peer, task))
     ]
     return list({task.id: task for task in tasks}.values())
 

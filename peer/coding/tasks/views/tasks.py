@@ -168,7 +168,7 @@ def count_displayed_states(peer: LocalPeer) -> dict[str, int]:
     store = peer.home[TaskStore]
     counts = Counter(store.count_by_state())
     tasks = store.list_by_state(ACTIVE_STATES)
-    tasks += [task for task in store.list_replicas() if task.state not in ACTIVE_STATES]
+    tasks += [task for task in store.list_open_replicas() if task.state not in ACTIVE_STATES]
     results = assess_tasks(peer, tasks)
     for task in tasks:
         progress = results[task.id]
