@@ -14,10 +14,12 @@ from peer.agents.runner import launcher
 from peer.agents.runner.identity import build_turn_variables
 from peer.agents.runner.launcher import INPUTS_FOLDER
 from peer.agents.runner.ticker import delegate_tick, load_ticker
+from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.store import CANCELLED, TurnResult, TurnStore
 from peer.home import lock
 from peer.home.agent_facts import is_agent_home
+from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import TaskProcess
 from peer.home.storage import state_keys
@@ -175,6 +177,8 @@ class RunningTurn:
             read_local_documents(peer)
             if now_ms >= self._next_fetch_ms:
                 self._next_fetch_ms = now_ms + _FETCH_INTERVAL_MS
+                for hooks in list_hooks(TurnHooks):
+                    hooks.follow_turn(peer, self.host)
                 self._contact_folder()
             if self._ticker_module and lock.is_held(peer.folder, launcher.WAITING_LOCK):
                 self._tick_teammates()

@@ -87,7 +87,7 @@ class TurnHooks:
         return ()
 
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
-        """Act in a turn's process after the turn has ended."""
+        """Act in a turn's process every few seconds, and after the turn has ended."""
 
 
 def list_sections() -> list[BriefingSection]:

@@ -66,7 +66,7 @@ class CodingTurnHooks(TurnHooks):
         return list_active_work(peer)
 
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
-        """Start a worker, because one that the turn had started would have ended with it."""
+        """Start a worker, because one that the turn's runner started would end with it."""
         if peer.home[TurnStore].has_history("task"):
             from peer.coding.tasks.dispatch.launcher import start_worker
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.journeys.conftest import laptop
 from tests.journeys.team import Account
+from tests.support.polling import wait_until
 
 __all__ = ["laptop"]
 
@@ -36,6 +37,23 @@ def test_service_wakes_an_agent_when_its_task_ends(laptop: Account) -> None:
     assert (directory / "codes").read_text().split() == ["2", "2", "2", "2", "6", "6"]
     [task] = laptop("task", "list", "--all", "--json").json
     assert (task["state"], task["submitted_by"]) == ("done", "kay/planner")
+
+
+def test_task_runs_while_the_turn_that_added_it_goes_on(laptop: Account) -> None:
+    directory = laptop.directory / "planner"
+    directory.mkdir()
+    (directory / "turn.sh").write_text("peer do noop; while test -e turn.sh; do sleep 1; done")
+    laptop("agent", "add", "planner", str(directory), "--run", "sh turn.sh", "--yes")
+    laptop("send", "planner", "Start it.")
+    laptop("tick", "--all")
+    try:
+        wait_until(
+            lambda: (
+                [row["state"] for row in laptop("task", "list", "--all", "--json").json] == ["done"]
+            )
+        )
+    finally:
+        (directory / "turn.sh").unlink()
 
 
 def test_granted_repository_must_be_one(laptop: Account) -> None:
