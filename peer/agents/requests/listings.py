@@ -102,12 +102,16 @@ def _list_readers(peer: LocalPeer) -> list[str]:
     return [address for address in addresses if not has_left(peer, address)]
 
 
-def send_task_listings(peer: LocalPeer) -> None:
-    """Queue the listings that the user's other machines lack. An idle call writes nothing."""
+def send_task_listings(peer: LocalPeer) -> list[str]:
+    """Queue the listings that the user's other machines lack, and return their full addresses.
+
+    An idle call writes nothing.
+    """
     readers = _list_readers(peer)
     _record_changes(dataclasses.replace(peer, caller=Caller()), readers)  # A session may tick.
     for address in readers:
         _send_to(peer, address)
+    return readers
 
 
 def _record_changes(peer: LocalPeer, readers: Sequence[str]) -> None:

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from peer.agents.assignments import answers, dependencies
 from peer.agents.assignments.steps import advance
+from peer.agents.requests.listings import send_task_listings
 from peer.agents.requests.results import watch_new_task
 from peer.agents.requests.signals import follow_assignments
 from peer.agents.requests.submission import find_dependencies, flush
@@ -34,6 +35,7 @@ __all__ = [
     "copy_marks",
     "find_dependencies",
     "has_held_task",
+    "push_listings",
     "push_reports",
     "watch_new_task",
 ]
@@ -139,3 +141,10 @@ def push_reports(machine: LocalPeer) -> None:
     addresses += [each.agent for row in before for each in row.after]
     after = filter(None, (machine.home[AssignmentStore].find(row.id) for row in before))
     flush(machine, [*addresses, *(row.assignee for row in after)])
+
+
+def push_listings(machine: LocalPeer) -> None:
+    """Show a machine's tasks on the user's running machines, without awaiting a tick."""
+    is_silent = machine.home.neighbours.is_silent
+    readers = send_task_listings(machine)
+    flush(machine, [address for address in readers if not is_silent(machine.short_name(address))])

@@ -15,7 +15,7 @@ from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.operations.task import list_tasks
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.turns.tasks import add_task as add_agent_task
-from peer.coding.tasks.worker.loop import run_slot
+from peer.coding.tasks.worker.loop import run_slot, run_worker
 from peer.interfaces.request_commands import run_requests_command
 from peer.interfaces.views.action_items import list_action_items
 from soma_protocol.errors import NotFoundError
@@ -285,3 +285,13 @@ def test_laptop_shows_the_task_of_a_servers_agent_under_its_request(tmp_path, mo
             assert "Raise the price." in laptop(*command.split()).stdout
         trace = laptop("request", "show", sent["ids"][0]).stdout
         assert "needs you" in trace
+
+
+def test_question_is_listed_elsewhere_before_the_holders_next_tick(night):
+    """BOARD-1."""
+    night.run(*ALL)
+    task = add_local(night["scout"], "Raise the price.")
+    night.running = "scout"
+    run_worker(night["scout"], lambda _: lambda *_: AttemptOutcome(question="To which price?"))
+    night.run("kay", minutes=1)
+    assert find_request(night["kay"], task.id).needs == "answer"

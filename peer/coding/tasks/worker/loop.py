@@ -61,6 +61,8 @@ from peer.home.processes.child_process import kill_leftover_processes
 from peer.home.processes.departure import DEPARTURE_REASON, is_departing
 from peer.platform.sleep import SleepInhibitor
 from peer.trust.approvals.kinds import withdraw_obsolete_approvals
+from peer.trust.governance.squads import is_pool_worker
+from peer.trust.members import list_inbox_machines
 
 TaskRunner = Callable[[LocalPeer, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
@@ -135,6 +137,7 @@ def _run_until_idle(
             update_inhibitor(peer, inhibitor)
         if merge_thread.wait_for_step():
             continue
+        _update_other_machines(peer)
         if not find_work_blocker(peer) and wait_with_login(peer):
             continue
         if count is None:
@@ -254,6 +257,15 @@ def _notify_user(peer: LocalPeer) -> None:
         from peer.interfaces.chat.sync import send_due
 
         send_due(peer)
+
+
+def _update_other_machines(peer: LocalPeer) -> None:
+    """Send the listings when a worker pauses. After each attempt, a long queue would be slow."""
+    has_readers = not is_pool_worker(peer.name) and len(list_inbox_machines(peer)) > 1
+    if has_readers and not find_work_blocker(peer):
+        from peer.agents.requests.waits import push_listings
+
+        push_listings(peer)
 
 
 def recover_orphaned_tasks(peer: LocalPeer) -> None:
