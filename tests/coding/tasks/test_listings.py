@@ -287,11 +287,18 @@ def test_laptop_shows_the_task_of_a_servers_agent_under_its_request(tmp_path, mo
         assert "needs you" in trace
 
 
-def test_question_is_listed_elsewhere_before_the_holders_next_tick(night):
+def test_start_and_question_are_listed_elsewhere_before_the_holders_next_tick(night):
     """BOARD-1."""
     night.run(*ALL)
     task = add_local(night["scout"], "Raise the price.")
     night.running = "scout"
-    run_worker(night["scout"], lambda _: lambda *_: AttemptOutcome(question="To which price?"))
+
+    def ask(*_):
+        night.run("kay", minutes=1)
+        night.running = "scout"
+        return AttemptOutcome(question=f"Is it {find_request(night['kay'], task.id).state}?")
+
+    run_worker(night["scout"], lambda _: ask)
+    assert homes.get_task(night["scout"], task.id).question == "Is it running?"
     night.run("kay", minutes=1)
     assert find_request(night["kay"], task.id).needs == "answer"

@@ -93,6 +93,8 @@ def run_worker(peer: LocalPeer, make_runner: Callable[[int], TaskRunner]) -> int
             merge_thread.wake()  # The previous attempt's result lands while this one runs.
             if task.options.repo or task.is_replica or task.options.is_remote:
                 start_parallel_worker(peer)
+            if uses_agent(peer, task.method):  # For quick tasks, a long queue would be slow.
+                _update_other_machines(peer)
             return runner(peer, task)
 
         return run_awake
@@ -260,7 +262,7 @@ def _notify_user(peer: LocalPeer) -> None:
 
 
 def _update_other_machines(peer: LocalPeer) -> None:
-    """Send the listings when a worker pauses. After each attempt, a long queue would be slow."""
+    """Send the listings at once, because the next tick may be minutes away."""
     has_readers = not is_pool_worker(peer.name) and len(list_inbox_machines(peer)) > 1
     if has_readers and not find_work_blocker(peer):
         from peer.agents.requests.waits import push_listings
