@@ -15,7 +15,7 @@ from peer.agents.replication.receive import refresh_copies
 from peer.agents.requests import relay
 from peer.agents.requests.board import MIN_PREFIX_CHARS, find_request
 from peer.agents.requests.kinds import Order, Reading
-from peer.agents.requests.orders import give_order, list_kinds, update_order
+from peer.agents.requests.orders import check_turns_task, give_order, list_kinds, update_order
 from peer.agents.status import open_local_agents
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
@@ -173,6 +173,7 @@ def read_work(
     if machine := relay.choose_machine(peer, row, part):
         reading = _ask_machine(peer, machine, question)
     else:
+        check_turns_task(peer, row)
         reading = list_kinds()[row.kind].read(peer, row.id, part, question.options or {})
     if paths := save_files_to_inputs(peer, row.id[: output.ID_CHARS], reading.files):
         lines = [*reading.lines, *(f"File: {path}" for path in paths)]

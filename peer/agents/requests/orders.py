@@ -115,9 +115,14 @@ def give_order(
     order = Control(action=action, request=row.id, text=text, attempt=attempt, options=options)
     if machine := relay.choose_machine(viewer, row, order.action):
         return Order(row, order.action, None, relay.send_control(viewer, machine, order), machine)
+    check_turns_task(viewer, row)
+    return list_kinds()[row.kind].order(viewer, row, order)
+
+
+def check_turns_task(viewer: LocalPeer, row: RequestSummary) -> None:
+    """Keep a turn for an outsider or another user from ordering or reading others' tasks."""
     if row.kind != RequestKind.kind and (turn := find_calling_turn(viewer)):
         check_may_end(viewer, turn, row.parent or "", f"{row.kind} {row.id[:8]}")
-    return list_kinds()[row.kind].order(viewer, row, order)
 
 
 def _order_request(viewer: LocalPeer, request: RequestSummary, order: Control) -> Order:

@@ -475,8 +475,8 @@ def test_agent_inspects_adds_to_and_cancels_its_task(team: Team) -> None:
     assert is_from_submitter(team[OWNER], task, note)
 
 
-def test_outsiders_turn_cannot_change_the_task_of_another_request(team: Team) -> None:
-    """ORIGIN-2."""
+def test_outsiders_turn_cannot_read_or_change_the_task_of_another_request(team: Team) -> None:
+    """ORIGIN-2, TEAM-82."""
     task_id = add(team, "Count the invoices")
 
     def obey(turn: Turn) -> str:
@@ -485,6 +485,13 @@ def test_outsiders_turn_cannot_change_the_task_of_another_request(team: Team) ->
                 change(turn.peer.local, task_id, "Stop.")
         with pytest.raises(HumanNeededError):
             turn.cancel_request(task_id)
+        for part in ("log", "diff"):
+            with pytest.raises(HumanNeededError):
+                list(requests(turn.peer, part, task_id))
+        for read in (operations.read_log, operations.show_task):
+            with pytest.raises(HumanNeededError):
+                read(turn.peer.local, task_id)
+        assert operations.read_log(turn.peer.local, add_task(turn, "Check the order")) == []
         return "Refused."
 
     team.functions[AGENT] = obey
