@@ -80,6 +80,7 @@ CREATE INDEX item_due ON item (due_ms)
 CREATE INDEX item_page ON item (epoch, audience, seq) WHERE is_local = 1;
 CREATE INDEX item_own_alert ON item (audience, kind) WHERE is_local = 1 AND kind = 'alert';
 CREATE INDEX item_first_alert ON item (row_id) WHERE kind = 'alert' AND thread = id;
+CREATE INDEX item_unpaged ON item (row_id) WHERE is_local = 1 AND state <> 'paged';
 CREATE INDEX item_expired ON item (row_id) WHERE is_local = 1 AND state = 'expired';
 -- For rate limits on recently written items. The condition keeps other queries from using it.
 CREATE INDEX item_written ON item (stored_at) WHERE is_local = 1 AND stored_at > 0;

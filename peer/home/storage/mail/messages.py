@@ -411,9 +411,10 @@ class MessageStore(Store):
         """Return the outgoing messages that have no receipt or have expired, oldest first."""
         return self._select_visible(
             "item.is_local = 1 AND item.audience NOT IN ('all', item.author)"
-            " AND (item.state NOT IN ('paged', 'dropped', 'unassigned')"
-            " OR (outgoing_page.row_id IS NOT NULL"
-            " AND outgoing_page.acknowledged_at IS NULL)) ORDER BY item.row_id"
+            " AND item.row_id IN (SELECT row_id FROM item WHERE is_local = 1 AND state <> 'paged'"
+            " AND state NOT IN ('dropped', 'unassigned') UNION SELECT item.row_id"
+            " FROM outgoing_page CROSS JOIN item USING (epoch, audience, seq)"
+            " WHERE is_local = 1 AND outgoing_page.acknowledged_at IS NULL) ORDER BY item.row_id"
         )
 
     def count_inbox(self, *, include_read: bool = False, row_ids: list[int] | None = None) -> int:
