@@ -91,3 +91,9 @@ def test_unreadable_repository_is_reported(team, shop) -> None:
     (shop / ".git").rename(shop / "old")
     granted = grant_folders(team)
     assert (granted.read_only, "not a git repository" in granted.remarks[0]) == ([], True)
+
+
+def test_too_large_repository_is_reported(team, monkeypatch) -> None:
+    monkeypatch.setattr("peer.coding.tasks.turns.reading.MAX_COPY_BYTES", 10)
+    granted = grant_folders(team)
+    assert (granted.read_only, "let a task read it" in granted.remarks[0]) == ([], True)

@@ -13,13 +13,16 @@ from peer.coding.tasks.git.command import Git, infer_object_format, split_paths
 from peer.coding.tasks.git.user_repository import UserRepository
 from peer.coding.tasks.repository.uncommitted import ENVIRONMENT_FILE
 from peer.platform.deletion import delete_tree
+from soma_protocol.errors import UsageError
+
+MAX_COPY_BYTES = 1 << 30
 
 
 def copy_repository(path: str, folder: str) -> str:
     """Bring the copy in a private folder up to date, and return its path.
 
     Raises:
-        SomaError: The path is no repository, or git has failed.
+        SomaError: The path is no repository, it is too large, or git has failed.
         OSError: The copy cannot be written.
     """
     repository = UserRepository(path)
@@ -28,6 +31,9 @@ def copy_repository(path: str, folder: str) -> str:
     copy, stamp = Path(folder, "files", os.path.basename(path)), Path(folder, tree)
     if not (stamp.exists() and copy.exists()):
         delete_tree(folder)
+        sizes = repository.git.run("ls-tree", "-r", "--full-tree", "--format=%(objectsize)", tree)
+        if sum(int(size) for size in sizes.split() if size.isdigit()) > MAX_COPY_BYTES:
+            raise UsageError(f"it has over {MAX_COPY_BYTES >> 30} GiB", "let a task read it")
         copy.mkdir(parents=True)
         own = os.path.join(folder, "git")
         object_format = f"--object-format={infer_object_format(tree)}"
