@@ -146,6 +146,7 @@ def publish_heartbeat(peer: LocalPeer, lifecycle: str, *, halted: bool = False) 
         heartbeat = build_heartbeat(
             peer, lifecycle, state.get(state_keys.HEARTBEAT_SEQ) + 1, halted
         )
+        heartbeat = replace(heartbeat, lists_tasks=True)
         heartbeat, free_bytes = _fill_free_room(peer, heartbeat, on_published)
         private_fields = canonical.encode_unchecked(dump_private_fields(heartbeat))
         if is_pool_worker(peer.name):
@@ -240,7 +241,6 @@ def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> 
         halted=halted,
         resident=lock.is_held(peer.folder, lock.DAEMON_LOCK) or None,
         software=version.NAME,
-        lists_tasks=True,
         feed=feed,
         pending_recipients=tuple(pull_recipients[: limits.pending_recipients_max]),
         heads=get_heartbeat_heads(peer),

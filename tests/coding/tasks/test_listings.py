@@ -20,7 +20,6 @@ from peer.interfaces.request_commands import run_requests_command
 from peer.interfaces.views.action_items import list_action_items
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import ListedTask, Listing
-from soma_protocol.peer_documents import Heartbeat
 from soma_protocol.records import replace
 from tests.support.agent_machines import create_laptop
 from tests.support.agents.agency import Agency
@@ -233,8 +232,9 @@ def test_machine_that_sends_no_listings_is_named_as_a_gap(monkeypatch):
     network = make_pair(make_squad_network())
     assert load_board(network.peers["kay"]).gaps == []
     with monkeypatch.context() as patch:
-        old = lambda **fields: replace(Heartbeat(**fields), lists_tasks=None)  # noqa: E731
-        patch.setattr(write_heartbeat, "Heartbeat", old)
+        encrypt = write_heartbeat.encrypt_heartbeat
+        old = lambda heartbeat, key: encrypt(replace(heartbeat, lists_tasks=None), key)  # noqa: E731
+        patch.setattr(write_heartbeat, "encrypt_heartbeat", old)
         network.run_rounds(2)
     [gap] = load_board(network.peers["kay"]).gaps
     assert "tasks of scout are missing" in gap

@@ -16,7 +16,6 @@ from peer.agents.requests.kinds import Order
 from peer.agents.requests.orders import give_order, update_order
 from peer.coding.tasks.lifecycle.outcome import AttemptOutcome
 from peer.coding.tasks.operations import task as operations
-from peer.coding.tasks.storage.events import EventStore
 from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.worker.loop import run_slot
 from peer.home.caller import TASK_VARIABLE, Caller
@@ -176,7 +175,7 @@ def test_only_the_user_orders_and_reads(network: Network, author, head, action) 
     network.send(author, "kay", Control(action=action, request=task_id), thread=task_id, **head)
     sync(network)
     assert get_state(network, task_id) != "cancelled"
-    thread = network.peers[author].home.messages.list_thread(task_id)
+    thread = homes.list_thread(network.peers[author], task_id)
     assert [message.kind for message in thread] == ["control"]
 
 
@@ -286,6 +285,6 @@ def test_order_takes_effect_once_although_machines_are_killed(
     sync(network)
     assert get_result(network, order).is_applied
     kay = network.peers["kay"]
-    events = kay.home[EventStore].list_latest(homes.get_task(kay, task_id), kay.address)
+    events = homes.list_latest_task_events(kay, task_id)
     [command] = (event for event in events if event.kind == "command")
     assert action in command.text

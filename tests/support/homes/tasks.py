@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from typing import Unpack
 
 from peer.coding.tasks.storage import statistics as task_statistics
+from peer.coding.tasks.storage.events import EventStore
 from peer.coding.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.coding.tasks.storage.options import (
     DEFAULT_TASK_OPTIONS,
@@ -27,7 +28,9 @@ from peer.coding.tasks.storage.session_tasks import SessionTaskStore
 from peer.coding.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.coding.tasks.storage.store import TaskStore
 from peer.coding.tasks.storage.transfers import TransferError, TransferStore
+from peer.coding.tasks.wire.task_messages import EventRecord
 from peer.coding.tasks.wire.tasks import Event, Outcome, State
+from peer.home.local_peer import LocalPeer
 from peer.home.storage.usage import RunUsage
 from soma_protocol.records import replace
 from tests.support.homes import *  # noqa: F403
@@ -142,6 +145,11 @@ def apply_task_event(
     """Apply an event to a task, and set further columns."""
     with _get_home(owner).db.atomic():
         _get_home(owner)[TaskStore].apply_event(task, event, now_ms, **changes)
+
+
+def list_latest_task_events(peer: LocalPeer, task_id: str) -> tuple[EventRecord, ...]:
+    """Return the events that a task's record holds, oldest first."""
+    return peer.home[EventStore].list_latest(get_task(peer, task_id), peer.address)
 
 
 def add_task_note(owner: HomeOwner, task: Task, sender: str, text: str, now_ms: int) -> None:
