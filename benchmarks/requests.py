@@ -34,8 +34,9 @@ from soma_protocol.messages import Question
 
 ROUNDS = 15
 AGENTS = tuple(f"agent{number}" for number in range(5))
-SIZES = {"10 and 2": (10, 2), "10,000 and 200": (10_000, 200)}  # Finished and waiting.
-FEW, MANY = SIZES
+# Finished and waiting. The last two differ only in their finished work.
+SIZES = {"10 and 2": (10, 2), "10 and 200": (10, 200), "10,000 and 200": (10_000, 200)}
+FEW, _, MANY = SIZES
 BOUND = 1.5
 DAYS = 30  # The finished work is spread over these.
 BOOKINGS = [
@@ -201,7 +202,7 @@ def run(rounds: int) -> None:
     """Print the CPU times of the commands."""
     with tempfile.TemporaryDirectory(prefix="requests-") as top:
         machines = {
-            label: _build_team(Path(top, str(size[0])), *size) for label, size in SIZES.items()
+            label: _build_team(Path(top, str(sum(size))), *size) for label, size in SIZES.items()
         }
         for command in (("tick", "--all"), ("request", "list"), ("task", "list")):
             trials = {
