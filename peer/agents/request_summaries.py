@@ -7,8 +7,7 @@ or have failed. A title is read from the first message, so erasing that message 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from peer.agents.assignments.steps import is_with_agent
 from peer.agents.board_rows import RequestSummary, Wait, format_time
@@ -19,7 +18,7 @@ from peer.agents.routines.store import RoutineStore
 from peer.agents.turns.causes import get_text
 from peer.agents.turns.limits import list_limited_events
 from peer.agents.turns.outcomes import SILENCE, is_asking_agent
-from peer.agents.turns.states import FINISHED_STATES, RequestState, derive_state
+from peer.agents.turns.states import RequestState, derive_state
 from peer.agents.turns.store import (
     CANCELLING,
     LINKED,
@@ -34,11 +33,10 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.database import Store
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.usage import RUN_SUMS, RunUsage
-from peer.home.text import JsonModel, format_minute, format_timestamp, one_line
+from peer.home.text import format_minute, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol.page import ALL
-from soma_protocol.records import record
 
 TITLE_CHARS = 120
 _NO_TEXT = "(its text is not available)"

@@ -237,14 +237,15 @@ def test_plan_is_submitted_whole_and_once_with_a_warning_about_its_specification
             assert "keep this machine awake" in text
             await session("submit_plan", tasks=PLAN)
             form, model = list_tasks(session.peer.local)
-            assert form.after == (model.id,)
+            assert get_task(session.peer.local, form.id).after == (model.id,)
             assert homes.get_task(shop.peer, form.id).origin.by_agent
             await session("update_task", action="cancel_plan", id=form.id)
             assert not list_tasks(session.peer.local)
             assert "resubmit" not in await session("submit_plan", tasks=PLAN, uncommitted=True)
             assert len(list_tasks(session.peer.local)) == len(PLAN)
             await session("add_task", text="Add gift cards.", plan=True)
-            assert list_tasks(session.peer.local)[0].method == "plan"
+            newest = list_tasks(session.peer.local)[0]
+            assert get_task(session.peer.local, newest.id).method == "plan"
 
     run_async(scenario)
 

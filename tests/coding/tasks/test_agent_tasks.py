@@ -568,7 +568,7 @@ def retry_on_failure(turn: Turn) -> str:
     with suppress(HumanNeededError):
         if row["state"] == "failed":
             operations.retry_task(turn.peer.local, row["id"])
-    return row["state"]
+    return str(row["state"])
 
 
 @pytest.mark.parametrize(("failures", "last"), [(1, "done"), (4, "failed")])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from pathlib import Path
+from typing import cast
 
 import pytest
 
@@ -14,6 +15,7 @@ from peer.coding.tasks.storage.rows import Task
 from peer.coding.tasks.submission.commands import submit_command
 from peer.coding.tasks.transfer import publish, records
 from peer.coding.tasks.views import task_details
+from peer.coding.tasks.views.models import TaskSummary
 from peer.coding.tasks.views.report import build_report
 from peer.coding.tasks.wire.task_messages import MAX_RECORD_EVENTS, TaskState
 from peer.home.local_peer import LocalPeer
@@ -147,7 +149,8 @@ def test_status_counts_tasks_of_a_silent_coordinator_as_the_list_shows_them(
     start_on_second(squad)
     squad.tick(name, minutes=4)
     counts = build_status(squad[name]).details["tasks"]
-    assert counts == Counter(task.progress.state for task in list_tasks.run(squad[name], {}).value)
+    rows = list_tasks.run(squad[name], {}).value
+    assert counts == Counter(cast(TaskSummary, task).progress.state for task in rows)
     assert {"stalled", "unknown"} >= set(counts) != set()
 
 

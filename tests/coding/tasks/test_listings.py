@@ -18,6 +18,7 @@ from peer.coding.tasks.turns.tasks import add_task as add_agent_task
 from peer.coding.tasks.worker.loop import run_slot, run_worker
 from peer.interfaces.request_commands import run_requests_command
 from peer.interfaces.views.action_items import list_action_items
+from soma_protocol.encrypted_fields import encrypt_heartbeat
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import ListedTask, Listing
 from soma_protocol.records import replace
@@ -232,8 +233,7 @@ def test_machine_that_sends_no_listings_is_named_as_a_gap(monkeypatch):
     network = make_pair(make_squad_network())
     assert load_board(network.peers["kay"]).gaps == []
     with monkeypatch.context() as patch:
-        encrypt = write_heartbeat.encrypt_heartbeat
-        old = lambda heartbeat, key: encrypt(replace(heartbeat, lists_tasks=None), key)  # noqa: E731
+        old = lambda beat, key: encrypt_heartbeat(replace(beat, lists_tasks=None), key)  # noqa: E731
         patch.setattr(write_heartbeat, "encrypt_heartbeat", old)
         network.run_rounds(2)
     [gap] = load_board(network.peers["kay"]).gaps

@@ -35,7 +35,7 @@ def shop(tmp_path: Path) -> Path:
 @pytest.fixture
 def team(make_team, shop: Path, monkeypatch) -> Team:
     monkeypatch.setattr("peer.agents.runner.launcher.start_turn", lambda *_: None)
-    team = make_team(coder=lambda turn: None)
+    team: Team = make_team(coder=lambda turn: None)
     team.configure("coder", **SANDBOXED, directory=str(shop / "coder"), repositories=(str(shop),))
     return team
 
@@ -56,6 +56,7 @@ def grant_folders(team: Team, **fields):
     team.network.tick(OWNER)
     team.network.tick("coder")
     turn = lifecycle.begin_turn(agent)
+    assert turn
     granted = RunningTurn(agent, owner, turn.id).granted_folders
     lifecycle.end_turn(agent, turn.id, TurnResult())
     return granted
