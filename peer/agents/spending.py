@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
-from functools import cache
 from typing import NamedTuple
 
 from peer.bus.delivery import spending
@@ -61,7 +60,6 @@ def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
     """Return the usage since a time of each member, and of other workers for the user."""
     members = _read_members(peer, since_ms)
 
-    @cache
     def find_payer(reporter: str, name: str) -> str:
         agent = members.get(peer.full_address(name or reporter), members[reporter])
         is_own = build_classifier(peer).belongs_to_user_of(agent.address, reporter)
@@ -71,9 +69,11 @@ def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
     reporters = {address for address, member in members.items() if member.has_report}
     booked: dict[str, list[Usage]] = {address: [] for address in members}
     for member in members.values():
+        names = {usage.agent for usage in member.entries}
+        payers = {name: find_payer(member.address, name) for name in names}
         for usage in member.entries:
             if not usage.worker:
-                booked[find_payer(member.address, usage.agent)].append(usage)
+                booked[payers[usage.agent]].append(usage)
             elif usage.worker not in reporters and not is_pool_worker(usage.worker):
                 model = f"unknown, run by {peer.short_name(usage.worker)}"
                 booked.setdefault(usage.worker, []).append(usage._replace(model=model))

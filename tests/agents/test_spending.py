@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from pathlib import Path
-
 import pytest
 
 from peer import Turn
@@ -15,27 +12,11 @@ from peer.home.storage.usage import RunUsage, UsageStore
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.errors import UsageError
 from tests.support import homes
-from tests.support.moves import Shop, open_shop, take_turns
+from tests.support.agents.spending import GROUPINGS, get_costs, shop, work
+from tests.support.moves import Shop, take_turns
 from tests.support.turns import OWNER
 
-GROUPINGS = ("project", "goal", "peer", "model")
-
-
-@pytest.fixture
-def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
-    with open_shop(tmp_path, monkeypatch) as opened:
-        opened.laptop("charter", "goal", "add", "grow", "Reach 1,000 subscribers.")
-        yield opened
-
-
-def work(turn: Turn) -> str:
-    homes.charge_last_turn(turn.peer.local, "api small", 100, 210_000)
-    return "Done."
-
-
-def get_costs(machine, by):
-    groups = machine("status", "spend", "--by", by, "--json").json["groups"]
-    return {row[by].partition("@")[0]: (row["cost"], row["unpriced_runs"]) for row in groups}
+__all__ = ["shop"]
 
 
 def test_owners_machines_agree_after_a_move_and_a_colleague_sees_no_name(shop: Shop) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.coding.tasks.turns.tasks import add_task
-from tests.agents.test_spending import GROUPINGS, get_costs, shop, work
+from tests.support.agents.spending import GROUPINGS, get_costs, shop, work
 from tests.support.homes import tasks
 from tests.support.moves import Shop, take_turns
 
