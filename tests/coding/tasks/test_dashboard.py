@@ -73,4 +73,4 @@ def test_spending_total_counts_a_task_with_several_labels_once(
         run_id = homes.start_run(peer.home, task, "claude", now_ms)
         homes.set_run_usage(peer.home, run_id, tokens=1_111, micro_usd=1)
     page = kay.get("/spending")
-    assert page.count("1,111 tokens") == 6  # The total, peer, project, engine and two labels.
+    assert page.count("1,111 tokens") == 7  # The total, peer, project, goal, engine, two labels.

@@ -156,7 +156,7 @@ def test_usage_limit_pauses_the_engine_and_the_next_one_takes_over(rig: EngineRi
         rig.add_spare_engine()
         task = rig.wait_for(rig.account("do", "--json", "Do it.").json["id"])
     assert (task["result"], task["failed_attempts"]) == (SPARE_RESULT, 0), rig.read_log(task["id"])
-    assert [attempt["engine"] for attempt in task["attempts"]] == [rig.engine, SPARE_ENGINE]
+    assert [attempt["engine"] for attempt in task["attempts"]] == [SPARE_ENGINE], "one attempt"
     engines = rig.account("agent", "engines", "--json").json["engines"]
     assert [engine["name"] for engine in engines if engine["paused_until"]] == [rig.engine]
 
