@@ -75,7 +75,7 @@ def test_manifests_register_all_hook_classes_and_name_only_existing_objects(
     assert registered == {
         (get_owner(source.path), node.name)
         for source in sources
-        if source.path != "peer/agents/requests/board.py"  # The core's own kind has no manifest.
+        if source.path != "peer/agents/requests/orders.py"  # The core's kind has no manifest.
         for node in source.tree.body
         if isinstance(node, ast.ClassDef)
         and any(ast.unparse(base).endswith(("Hooks", "WorkKind")) for base in node.bases)
