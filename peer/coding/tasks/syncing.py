@@ -81,25 +81,26 @@ def complete_tick(peer: LocalPeer) -> None:
 
 
 def await_saved_work(peer: LocalPeer, task: Task, timeout_ms: int) -> str | None:
-    """Wait for the work of a task that was just cancelled.
+    """Wait for the work of a cancelled task. Outside a tick, look for it at least once.
 
     Returns:
         A sentence that names the peer from which the work has not arrived in time, or None.
     """
     from peer.coding.tasks.dispatch.launcher import start_worker
 
-    deadline_ms = peer.clock.monotonic_ms() + (0 if peer.is_ticking else timeout_ms)
-    warning = None
+    deadline_ms = peer.clock.monotonic_ms() + timeout_ms
+    warning, is_over = None, peer.is_ticking
     if task.is_saving:
         start_worker(peer)
     while task.is_saving or task.pending_action == "cancel":
-        if peer.clock.monotonic_ms() >= deadline_ms:
+        if is_over:
             name = peer.short_name(task.assignee or task.coordinator or peer.address)
             cause = f" ({warning})" if warning else ""
             return f"{name} has not delivered the work of task {task.id[:8]} yet{cause}"
         sleep_ms(2 * POLL_INTERVAL_MS)
         warning = sync_tasks(peer)
         task = peer.home[TaskStore].get_by_row_id(task.row_id)
+        is_over = peer.clock.monotonic_ms() >= deadline_ms
     return None
 
 

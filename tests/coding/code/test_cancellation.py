@@ -156,8 +156,10 @@ def test_worker_that_was_off_delivers_the_files_of_a_waiting_task_later(squad, m
     type_task(shop, "cancel", task)
     squad.step(squad.coordinator, shop.peer)
     assert shop.reload(task).state == "cancelled"
-    with patch("peer.coding.code.operations.task._SAVE_WAIT_MS", 0):
+    homes.update_task(shop.peer, task, since_ms=shop.reload(task).since_ms - 3_600_000)
+    with patch("peer.coding.tasks.syncing.sleep_ms") as sleep:
         early = type_task(shop, "fetch", task)
+    assert sleep.call_count <= 1, "an hour later, the command does not wait"
     assert (early.exit_code, "librarian has not delivered" in early.stderr) == (4, True)
     squad.step(squad.worker, squad.coordinator, shop.peer)
     assert fetch_draft(shop, task) == "half"

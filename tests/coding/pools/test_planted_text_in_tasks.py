@@ -130,7 +130,10 @@ def test_every_wire_type_is_planted_or_has_a_reason() -> None:
     ],
     ids=lambda party: party.name,
 )
-def test_text_of_an_untrusted_party_reaches_no_session_or_task(world: World, party: Party) -> None:
+def test_text_of_an_untrusted_party_reaches_no_session_or_task(
+    world: World, party: Party, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.coding.tasks.syncing.sleep_ms", world.clock.advance)
     if party is Party.POOL_WORKER:
         world.authors[party] = add_worker(world, create_test_pool(world))
     trial = Trial(world, party)

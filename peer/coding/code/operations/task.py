@@ -108,7 +108,11 @@ def read_diff(
 
 def _await_work(peer: LocalPeer, id: str) -> str | None:
     """Wait for a cancelled task's files. Return a warning if only earlier work has arrived."""
-    delay = await_saved_work(peer, peer.home[TaskStore].get(id), _SAVE_WAIT_MS)
+    task = peer.home[TaskStore].get(id)
+    # Another machine that has missed this time is off or slow, so later commands do not wait.
+    cancelled_ms = task.pending_commands[-1].at if task.pending_commands else task.since_ms
+    age_ms = abs(peer.clock.wall_ms() - cancelled_ms) if task.slot is None else 0
+    delay = await_saved_work(peer, task, _SAVE_WAIT_MS - age_ms)
     task = peer.home[TaskStore].get(id)
     if delay and not (task.latest_commit or task.result_metadata.files):
         raise TimedOutError(delay, "try again later")
