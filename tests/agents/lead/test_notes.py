@@ -46,8 +46,8 @@ def test_trouble_within_the_hour_is_told_later_unless_it_has_ended(team: Team) -
     give_order(team["core"], ids[2], "cancel")
     assert len(list_notes(team)) == 1
     team.run(26, HOUR_MS // 12)
-    told = [[each for each in ids if each in note] for note in list_notes(team)]
-    assert told == [ids[:1], ids[1:2]]
+    named_ids = [[each for each in ids if each in note] for note in list_notes(team)]
+    assert named_ids == [ids[:1], ids[1:2]]
 
 
 def test_trouble_that_ends_while_the_lead_is_paused_starts_no_turn(team: Team) -> None:

@@ -1,4 +1,4 @@
-"""What the lead, its teammates and the owner are told once a chain of steps is broken."""
+"""The messages to the lead, its teammates and the owner about a broken chain of steps."""
 
 from __future__ import annotations
 

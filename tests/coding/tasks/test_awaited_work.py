@@ -227,8 +227,8 @@ def test_coder_deploys_after_its_merged_code_and_hears_of_the_merge_once(team: T
     assert (sender, "merged" in text, get_state(team, request_id)) == ("coder", True, "done")
     ask(team, "coder")
     team.run(2)
-    told = [text for texts in team.list_texts("coder") for text in texts if "is merged" in text]
-    assert told == [f"Your task {ids[0][:8]} is merged."]
+    notes = [text for texts in team.list_texts("coder") for text in texts if "is merged" in text]
+    assert notes == [f"Your task {ids[0][:8]} is merged."]
 
 
 def test_agents_task_waits_for_its_own_question_and_task_but_for_no_other_work(team: Team) -> None:

@@ -212,9 +212,11 @@ def test_submitters_cancel_command_fails_until_the_coordinator_confirms(tmp_path
 
 
 def test_bad_id_does_not_stop_the_cancellation_of_the_others(network: Network) -> None:
-    here, there = start(network), add_task(network.peers["librarian"], "Mow").id
+    local_id, remote_id = start(network), add_task(network.peers["librarian"], "Mow").id
     sync(network)
-    result = cancel_request.run(network.peers["kay"], {"id": ["zzzzzzzz", here, "?", there]})
+    result = cancel_request.run(
+        network.peers["kay"], {"id": ["zzzzzzzz", local_id, "?", remote_id]}
+    )
     assert [row["outcome"] for row in result.value] == [
         "refused",
         "cancelled",
@@ -224,7 +226,7 @@ def test_bad_id_does_not_stop_the_cancellation_of_the_others(network: Network) -
     assert result.error
     assert result.error.exit_code == 3
     sync(network)
-    assert get_state(network, there, "librarian") == "cancelled"
+    assert get_state(network, remote_id, "librarian") == "cancelled"
 
 
 class Killed(BaseException):
