@@ -76,7 +76,7 @@ FULL_RUN_PATHS = (
     "tests/interfaces/cli/test_run.py",
     "tests/interfaces/cli/test_working_week.py",
     "tests/interfaces/demo/test_run.py",
-    "tests/interfaces/web/test_browser.py",
+    "tests/interfaces/web/browser/test_pages.py",
     "tests/journeys/test_agents.py",
     "tests/journeys/test_holiday_let.py",
     "tests/journeys/test_mail_kills.py",

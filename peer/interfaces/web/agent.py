@@ -51,6 +51,7 @@ from peer.interfaces.web.models import (
     choose_next_path,
     require_form_text,
 )
+from peer.interfaces.web.paging import parse_number
 from peer.platform.encoding import decode_bytes, decode_ending
 from peer.platform.untrusted_files import open_untrusted_file
 from peer.service.tick.agents import tick_agent
@@ -203,7 +204,7 @@ def build_undo_page(peer: Peer, request: PageRequest) -> Page:
     [agent] = open_local_agents(peer.local, peer.folder, name)
     with closing(agent.home):
         end_dead_turn(agent)
-        plan = plan_undo(agent, requests.parse_number(request.path["turn"]))
+        plan = plan_undo(agent, parse_number(request.path["turn"]))
         turn = agent.home[TurnStore].find_turn(plan.turn)
         assert turn is not None
         changes = load_changes(turn)
@@ -230,7 +231,7 @@ def submit_undo(peer: Peer, form: Form, name: str, turn: str) -> FormResult:
     """
     [agent] = open_local_agents(peer.local, peer.folder, name)
     with closing(agent.home):
-        plan = plan_undo(agent, requests.parse_number(turn))
+        plan = plan_undo(agent, parse_number(turn))
         if form.get("digest") != _hash_plan(plan):
             raise SomaError(
                 "the files have changed since you saw this undo, so nothing was undone",

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from peer.bus.mail.attachments import AttachmentSource
 from peer.home.extension_points import ExtensionPoint
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 
 Form = Mapping[str, str]
 _LOCAL_PATH = re.compile(r"/(?!/)[\w/#@.?=&-]*", re.ASCII)
@@ -20,6 +21,25 @@ class UploadForm(dict[str, str]):
     """A form's text fields, with its `files`, which can be read until its handler returns."""
 
     files: Sequence[AttachmentSource] = ()
+
+
+class FieldError(UsageError):
+    """The value of a form's field is invalid. The page shows the error beside that `field`."""
+
+    def __init__(self, field: str, problem: str, remedy: str = "") -> None:
+        super().__init__(problem, remedy)
+        self.field = field
+
+
+@contextmanager
+def blame_field(field: str) -> Iterator[None]:
+    """Attribute the invalid input or unknown name that a block reports to a form's field."""
+    try:
+        yield
+    except FieldError:
+        raise
+    except (UsageError, NotFoundError) as error:
+        raise FieldError(field, error.problem, error.remedy) from error
 
 
 class FormResult(NamedTuple):
@@ -117,9 +137,9 @@ def require_form_text(form: Form) -> str:
     """Return a form's `text` field, stripped and with Unix line endings.
 
     Raises:
-        UsageError: The field is empty.
+        FieldError: The field is empty.
     """
     text = form.get("text", "").replace("\r\n", "\n").strip()
     if not text:
-        raise UsageError("the text field is empty; enter some text")
+        raise FieldError("text", "the text field is empty; enter some text")
     return text

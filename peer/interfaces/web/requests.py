@@ -22,6 +22,7 @@ from peer.interfaces.request_commands import find_joinable_request
 from peer.interfaces.views.requests import group_by_goal, load_goal_texts, nest_requests
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.models import Form, Page, PageRequest
+from peer.interfaces.web.paging import parse_number
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
@@ -86,13 +87,6 @@ def describe_open_requests(peer: Peer, limit: int, agent: str = "") -> Row:
         "omitted_count": sum(1 for node in nodes[limit:] for _ in node.walk()),
         "gaps": board.gaps,
     }
-
-
-def parse_number(text: str) -> int:
-    """Return a natural number from an address, or raise `UsageError`."""
-    if not (text.isdecimal() and len(text) <= 15):
-        raise UsageError("the address has an invalid number", "follow a link of the dashboard")
-    return int(text)
 
 
 def build_request_page(peer: Peer, request: PageRequest) -> Page:
