@@ -15,7 +15,11 @@ from tests.support.peer_cli import PeerCli, make_network
 
 ADDRESS = "lab-test.localhost:8420"
 ORIGIN = f"http://{ADDRESS}"
-OWN_SCRIPTS = ({"src": "/live.js", "defer": None}, {"src": "/review.js", "type": "module"})
+OWN_SCRIPTS = (
+    {"src": "/idiomorph.js", "defer": None},
+    {"src": "/forms.js", "type": "module"},
+    {"src": "/review.js", "type": "module"},
+)
 
 
 class WebClient:

@@ -13,6 +13,7 @@ from peer.platform.dates import convert_to_local_time
 
 _MAX_TITLE_CHARS = 80
 _DAY_S = 86_400
+_SENTENCE_PART = re.compile(r"`(?P<code>[^`]+)`|(?P<time>\d{4}-\d\d-\d\d \d\d:\d\d) UTC")
 # Control characters and bidirectional overrides, which could disguise surrounding text.
 _UNSAFE_CHARACTERS = dict.fromkeys(
     (*range(9), *range(11, 32), *range(127, 160), *range(0x202A, 0x202F), *range(0x2066, 0x206A)),
@@ -30,11 +31,25 @@ def format_title(text: str) -> str:
     return truncate(" ".join(text.split()), _MAX_TITLE_CHARS)
 
 
-def render_inline_code(text: str) -> Markup:
-    """Escape a text as HTML, rendering the parts between backticks as `<code>`."""
-    return Markup(
-        re.sub("`([^`]+)`", r"<code>\1</code>", str(escape(replace_control_characters(text))))
-    )
+def render_sentence(text: str) -> Markup:
+    """Escape a text that the terminal shows too, with its commands as code and its times local."""
+    return Markup(_SENTENCE_PART.sub(_render_part, str(escape(replace_control_characters(text)))))
+
+
+def _render_part(part: re.Match[str]) -> str:
+    if part["code"]:
+        return f"<code>{part['code']}</code>"
+    try:
+        time = _to_local_datetime(f"{part['time']}Z")
+    except ValueError:
+        return part[0]
+    return f'<time datetime="{time.isoformat()}">{time.day} {time:%b %Y, %H:%M}</time>'
+
+
+def format_zone(now_ms: int) -> str:
+    """Name the zone of all times on a page, such as "CET (UTC+01:00)"."""
+    now = _to_local_datetime(now_ms)
+    return f"{now:%Z} (UTC{now:%:z})" if now.utcoffset() else "UTC"
 
 
 def render_time(now_ms: int, timestamp: str | int) -> Markup:

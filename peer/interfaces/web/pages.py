@@ -165,6 +165,7 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
             "Messages": peer.home.messages.count_inbox() - from_agents,
         },
         time_tag=partial(filters.render_time, now_ms),
+        zone=filters.format_zone(now_ms),
         format_insight_time=format_insight_time,
         keys=_get_member_keys(peer),
     )
@@ -194,7 +195,7 @@ def _load_templates() -> Environment:
         new_form_id=lambda: canonical.encode_base32(SystemEntropy().random_bytes(10)),
     )
     environment.filters.update(
-        code=filters.render_inline_code,
+        code=filters.render_sentence,
         markdown=render_markdown,
         counted=partial(format_count, group_digits=True),
         usd=format_known_cost,

@@ -362,7 +362,9 @@ async def _submit(
         path, _, fragment = result.next_path.partition("#")
         path, _, query = path.partition("?")
         query += "&" * bool(query) + urlencode({"done": form_id})
-        return RedirectResponse(f"{path}?{query}{'#' * bool(fragment)}{fragment}", 303)
+        # A script cannot read the address of a redirect, so `forms.js` asks for it in a success.
+        status_code = 200 if "x-no-redirect" in request.headers else 303
+        return RedirectResponse(f"{path}?{query}{'#' * bool(fragment)}{fragment}", status_code)
 
     return await run_in_threadpool(respond)
 

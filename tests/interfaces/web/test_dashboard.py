@@ -154,7 +154,7 @@ def test_request_with_foreign_host_or_origin_is_rejected(
 
 @pytest.mark.integration
 def test_every_response_has_security_and_no_cache_headers(kay: WebClient, cli: PeerCli) -> None:
-    for path in (*list_get_paths(cli), "/live.js", "/nothing", "/enter"):
+    for path in (*list_get_paths(cli), "/page.js", "/nothing", "/enter"):
         headers = kay.client.get(path).headers
         policy = headers["content-security-policy"]
         assert "default-src 'none'" in policy
