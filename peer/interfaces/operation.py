@@ -37,7 +37,7 @@ from typing import (
 from peer.home.agent_facts import load_turn_origin
 from peer.home.caller import Caller, get_agent_name
 from peer.home.extension_points import list_manifests
-from peer.interfaces.parameters import Parameter, list_parameters
+from peer.interfaces.parameters import Parameter, Upload, list_parameters
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 if TYPE_CHECKING:
@@ -206,13 +206,24 @@ class Operation[S, **P, T]:
             raise HumanNeededError(f"only the user can run `peer {self.words}`; ask your user")
         if is_agent and "outsider" not in self.callers:
             self._refuse_outsider(subject)
+        function: Callable[..., Result[T]] = self.function
+        return function(subject, **self.check_arguments(arguments, via, is_agent=is_agent))
+
+    def check_arguments(
+        self, arguments: Mapping[str, Any], via: CallerKind | None, *, is_agent: bool = False
+    ) -> dict[str, Any]:
+        """Return the normal form of the arguments that differ from their defaults; see `run`."""
         if unknown := arguments.keys() - {parameter.name for parameter in self.parameters}:
             raise UsageError(f"`peer {self.words}` has no argument {min(unknown)[:40]!r}")
         values = {}
         for parameter in self.parameters:
             value = arguments.get(parameter.name)
             if value is None and parameter.is_required:
-                raise UsageError(f"no {parameter.name} given; see `peer {self.words} --help`")
+                error = UsageError(f"no {parameter.name} given; see `peer {self.words} --help`")
+                if via == "form":
+                    error = UsageError(f"“{parameter.label}” is empty", "fill it in")
+                error.field = parameter.name
+                raise error
             if value is None or value == parameter.default:
                 continue
             if parameter.details.is_user_only and (is_agent or via not in (None, "form")):
@@ -220,11 +231,15 @@ class Operation[S, **P, T]:
                     f"only the user, not an agent, can give `{parameter.name}` to"
                     f" `peer {self.words}`; ask your user"
                 )
-            if parameter.details.is_path and via:
+            is_upload = (
+                via
+                and parameter.details.is_attachment
+                and all(isinstance(each, Upload) for each in value)
+            )
+            if parameter.details.is_path and via and not is_upload:
                 raise UsageError(f"to name a file, run `peer {self.words}` in a terminal")
             values[parameter.name] = parameter.validate(value)
-        function: Callable[..., Result[T]] = self.function
-        return function(subject, **values)
+        return values
 
     def _refuse_outsider(self, subject: Any) -> None:
         """Keep an outsider's turn from changing other work, and a confined one from seeing it."""

@@ -4,17 +4,37 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, Union, get_args, get_origin
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Union, get_args, get_origin
 
 import click
 
 from peer.home.storage.paths import expand_user_path
 from peer.home.validation import check_utf8, validate_text
 from soma_protocol import limits, names
-from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.errors import NotFoundError, RuleError, UsageError
 from soma_protocol.records import NamedTuple
+
+if TYPE_CHECKING:
+    from peer.bus.mail.attachments import AttachmentSource
+
+
+class Upload(str):
+    """The name of a file that a form attaches, in place of a path. `source` has its content."""
+
+    source: AttachmentSource
+
+
+@contextmanager
+def blame_field(field: str) -> Iterator[None]:
+    """Attribute the invalid input or unknown name that a block reports to a parameter or field."""
+    try:
+        yield
+    except (UsageError, NotFoundError) as error:
+        error.field = error.field or field
+        raise
 
 
 class Param(NamedTuple):
@@ -28,8 +48,11 @@ class Param(NamedTuple):
         is_text: Whether it is free text, which a command can also read from a file.
         is_path: Whether it names a local file. Only a command or Python may then give it, because
             other callers need not have access to this machine's files.
+        is_attachment: Whether a form may give an `Upload` in place of each path.
         is_user_only: Whether agents, tools and chats must leave it at its default.
         is_hidden: Whether its command has no option for it.
+        label: The name of its field in a form, if that differs from its own.
+        hint: The help below that field, if that differs from the command's.
     """
 
     option: str = ""
@@ -38,8 +61,11 @@ class Param(NamedTuple):
     bounds: tuple[float, float] | None = None
     is_text: bool = False
     is_path: bool = False
+    is_attachment: bool = False
     is_user_only: bool = False
     is_hidden: bool = False
+    label: str = ""
+    hint: str | None = None
 
 
 class Parameter(NamedTuple):
@@ -81,6 +107,18 @@ class Parameter(NamedTuple):
         return self.details.option or f"--{self.name.replace('_', '-')}"
 
     @property
+    def label(self) -> str:
+        """The name of its field in a form."""
+        return self.details.label or self.name.removeprefix("is_").replace("_", " ").capitalize()
+
+    @property
+    def has_field(self) -> bool:
+        """Whether a form offers it by default."""
+        return not self.details.is_hidden and (
+            self.details.is_attachment or not self.details.is_path
+        )
+
+    @property
     def click_type(self) -> click.ParamType[Any]:
         """The converter from text to one value."""
         if self.kind is int and (bounds := self.details.bounds):
@@ -89,12 +127,15 @@ class Parameter(NamedTuple):
 
     def validate(self, value: Any) -> Any:
         """Return a given value in its normal form, or raise `UsageError`."""
-        if self.is_multiple:
-            values = (value,) if isinstance(value, str) else value
-            return tuple(map(self._validate_one, values))
-        return self._validate_one(value)
+        with blame_field(self.name):
+            if self.is_multiple:
+                values = (value,) if isinstance(value, str) else value
+                return tuple(map(self._validate_one, values))
+            return self._validate_one(value)
 
     def _validate_one(self, value: Any) -> Any:
+        if isinstance(value, Upload):
+            return value
         try:
             value = self.click_type(value) if isinstance(value, str) else value
         except click.BadParameter as error:
@@ -172,12 +213,15 @@ def parse_peer(text: str) -> str:
         raise UsageError(f"{error.reason}; run `peer member list` to list the members") from error
 
 
-Id = Annotated[str, Param(metavar="ID", parse=parse_id)]
+Id = Annotated[str, Param(metavar="ID", parse=parse_id, label="ID")]
 Text = Annotated[str, Param(metavar="TEXT", parse=validate_text, is_text=True)]
 Line = Annotated[str, Param(metavar="TEXT", parse=parse_line, is_text=True)]
 Reason = Annotated[str, Param(metavar="TEXT", is_text=True)]
 # The ID of the chat message that asks for a change. A task's coordinator applies it only once.
 ChatMessage = Annotated[str, Param(is_hidden=True)]
 Attempt = Annotated[int | None, Param(is_hidden=True)]  # The one of a task that a page has shown.
-Files = Annotated[Sequence[str], Param(metavar="FILE", is_path=True)]  # See `open_files`.
-Topics = Annotated[Iterable[str], Param("--topic", "T")]
+# Only `open_files` may read these, because an `Upload` is not a path.
+Files = Annotated[
+    Sequence[str], Param(metavar="FILE", is_path=True, is_attachment=True, label="Files", hint="")
+]
+Topics = Annotated[Iterable[str], Param("--topic", "T", hint="")]

@@ -14,6 +14,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
 from peer.interfaces.formatting.output import ID_CHARS, Verbatim, sanitize_line
 from peer.interfaces.operation import IdLine, Note, Result
+from peer.interfaces.parameters import Upload
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError
 
@@ -31,8 +32,9 @@ class VerbatimNote(Note, Verbatim):
 
 def open_files(peer: LocalPeer, paths: Sequence[str]) -> list[AttachmentSource]:
     """Return the attachments that a caller has named, if it may send them."""
-    if not paths:
-        return []  # Skips a slow import.
+    uploads = [path.source for path in paths if isinstance(path, Upload)]
+    if uploads or not paths:
+        return uploads  # Skips a slow import.
     from peer.agents.files import open_attachments
 
     return open_attachments(peer, paths)

@@ -42,9 +42,11 @@ class SomaError(Exception):
         remedy: Advice for the user, or "" if none was given separately. `peer doctor` and problems
             show it apart from the problem.
         exit_code: The command's exit status.
+        field: The name of the parameter or form field whose value is at fault, if that is known.
     """
 
     exit_code = 1
+    field = ""
 
     def __init__(self, problem: str, remedy: str = "") -> None:
         super().__init__(_format_message(problem, remedy))

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from peer.bus.mail.attachments import AttachmentSource
 from peer.home.extension_points import ExtensionPoint
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
-from soma_protocol.errors import NotFoundError, UsageError
+from peer.interfaces.parameters import blame_field as blame_field  # noqa: PLC0414
+from soma_protocol.errors import UsageError
 
 Form = Mapping[str, str]
 _LOCAL_PATH = re.compile(r"/(?!/)[\w/#@.?=&-]*", re.ASCII)
@@ -31,15 +31,13 @@ class FieldError(UsageError):
         self.field = field
 
 
-@contextmanager
-def blame_field(field: str) -> Iterator[None]:
-    """Attribute the invalid input or unknown name that a block reports to a form's field."""
-    try:
-        yield
-    except FieldError:
-        raise
-    except (UsageError, NotFoundError) as error:
-        raise FieldError(field, error.problem, error.remedy) from error
+class CommandOutput(NamedTuple):
+    """The answer to a form of the Commands page, which stays below the form of those `words`."""
+
+    words: str
+    text: str
+    at_ms: int
+    has_problem: bool
 
 
 class FormResult(NamedTuple):
@@ -49,11 +47,15 @@ class FormResult(NamedTuple):
         next_path: The page to redirect to.
         message: The confirmation to show there.
         command: The equivalent `peer` command, or "" if there is none.
+        has_problem: Whether the action is incomplete, or the message has a warning.
+        output: The answer to a form of the Commands page.
     """
 
     next_path: str
     message: str
     command: str
+    has_problem: bool = False
+    output: CommandOutput | None = None
 
 
 class PageRequest(NamedTuple):
@@ -64,12 +66,14 @@ class PageRequest(NamedTuple):
         path: The route's path parameters.
         form_result: The outcome of the form that redirected here, if any.
         is_seen: False for a prefetch or an unattended page, which must mark nothing as read.
+        outputs: The latest answer to each form of the Commands page.
     """
 
     query: Mapping[str, str]
     path: Mapping[str, str]
     form_result: FormResult | None = None
     is_seen: bool = True
+    outputs: Mapping[str, CommandOutput] = {}
 
 
 class Page(NamedTuple):
@@ -101,11 +105,10 @@ class Pages(NamedTuple):
     Attributes:
         folder: The directory that has its `templates` and its `static` files, if any.
         menu: The path and label of its entries in the navigation.
-        uploads: The handlers that take an `UploadForm`.
+        forms: Its handlers. Each gets an `UploadForm`, which may have files.
         filters: Its filters for templates.
         parts: The templates that it adds to other templates, by the name of the place.
         revisions: Functions that change a page before it is rendered, by the page's template.
-        text_fields: The prefixes of the form fields whose text an error page shows again.
         sync: Requests the latest data for the paths of the visible pages.
         list_live_files: Returns the files that a page shows, given the peer's directory and the
             page's path. The page is updated when one changes.
@@ -115,12 +118,10 @@ class Pages(NamedTuple):
     menu: tuple[tuple[str, str], ...] = ()
     pages: Mapping[str, PageBuilder] = {}
     forms: Mapping[str, FormHandler] = {}
-    uploads: Mapping[str, FormHandler] = {}
     files: Mapping[str, FileHandler] = {}
     filters: Mapping[str, Callable[..., object]] = {}
     parts: Mapping[str, str] = {}
     revisions: Mapping[str, Callable[[Peer, Page], Page]] = {}
-    text_fields: tuple[str, ...] = ()
     sync: Callable[[Peer, Collection[str]], None] = lambda peer, paths: None
     list_live_files: Callable[[str, str], list[str]] = lambda folder, path: []
 

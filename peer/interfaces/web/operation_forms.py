@@ -3,6 +3,9 @@
 The macro `operation_form` of `forms.html` renders one, and it is posted to `/run/NOUN/VERB`. Its
 fields are named after the parameters. The field `next` is the page to show afterwards, in which
 `{id}` stands for the first ID of the result. The page `/run` has the forms of all such operations.
+
+An error is shown beside the field that it names; see `blame_field`. `_find_field` has the rules for
+one that names none.
 """
 
 from __future__ import annotations
@@ -16,11 +19,21 @@ from click import unstyle
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.operation import IdLine, Operation, list_operations
+from peer.interfaces.parameters import Upload
 from peer.interfaces.web import stewards
-from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, choose_next_path
+from peer.interfaces.web.form_errors import find_named_parameter, omit_options, replace_options
+from peer.interfaces.web.models import (
+    CommandOutput,
+    Form,
+    FormResult,
+    Page,
+    PageRequest,
+    UploadForm,
+    choose_next_path,
+)
 from peer.platform.shell import join_command
 from soma_protocol import limits
-from soma_protocol.errors import NotFoundError
+from soma_protocol.errors import NotFoundError, SecretError, SomaError, UsageError
 
 _FULL_ID = re.compile(f"[a-z2-7]{{{limits.item_id_chars},}}")
 
@@ -33,9 +46,19 @@ def list_form_operations() -> dict[str, Operation[Any, ..., Any]]:
 def build_commands_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page with the form of every operation that this peer can run."""
     steward = stewards.find_local_steward(peer)
-    operations = [each for each in list_form_operations().values() if steward or not each.signs]
-    values = {"operations": operations, "steward": steward}
-    return Page("commands.html", "Commands", "Commands", values)
+    latest = request.form_result and request.form_result.output
+    commands = [
+        {
+            "words": words,
+            "summary": operation.summary,
+            "choices": {},
+            "output": request.outputs.get(words),
+            "is_open": bool(latest and latest.words == words),
+        }
+        for words, operation in list_form_operations().items()
+        if steward or not operation.signs
+    ]
+    return Page("commands.html", "Commands", "Commands", {"commands": commands, "steward": steward})
 
 
 def submit_form(peer: Peer, form: Form, path: str) -> FormResult:
@@ -48,24 +71,78 @@ def submit_form(peer: Peer, form: Form, path: str) -> FormResult:
     operation = list_form_operations().get(path.replace("/", " "))
     if operation is None:
         raise NotFoundError("the dashboard has no such form; reload the page")
+    arguments = _read_arguments(operation, form)
+    try:
+        lines, problems = _run(peer, operation, arguments, form.get("passphrase", ""))
+    except SomaError as error:
+        error.field = error.field or _find_field(operation, arguments, form, error)
+        shown = [each for each in operation.parameters if each.name in form]
+        error.args = (replace_options(str(error), shown),)
+        raise
+    first_id = next((line for line in lines if isinstance(line, IdLine)), "")
+    next_path = choose_next_path(form.get("next", "").replace("{id}", first_id), "/run")
+    is_command = next_path == "/run"
+    lines = [line for line in lines if is_command or not isinstance(line, IdLine)]
+    text = "\n".join(omit_options(unstyle(line)) for line in (*lines, *problems))
+    if is_command:
+        now_ms = peer.local.clock.wall_ms()
+        output = CommandOutput(operation.words, text or "No output.", now_ms, bool(problems))
+        return FormResult(f"/run#{path.replace('/', '-')}", "", "", output=output)
+    words = _list_words(operation, arguments, is_abridged=True)
+    return FormResult(next_path, text, join_command(["peer", *words]), bool(problems))
+
+
+def _read_arguments(operation: Operation[Any, ..., Any], form: Form) -> dict[str, Any]:
     names = [each.name for each in operation.parameters if each.name in form]
     arguments = operation.read_fields(
         {name: form[name].replace("\r\n", "\n").strip() for name in names}
     )
+    uploads = []
+    for source in form.files if isinstance(form, UploadForm) else ():
+        uploads.append(upload := Upload(source.name))
+        upload.source = source
+    if uploads:
+        name = next((each.name for each in operation.parameters if each.details.is_attachment), "")
+        if not name:
+            raise UsageError("this form takes no files", "remove them")
+        arguments[name] = uploads
+    return arguments
+
+
+def _run(
+    peer: Peer, operation: Operation[Any, ..., Any], arguments: Mapping[str, Any], passphrase: str
+) -> tuple[list[str], list[str]]:
+    """Run an operation, and return the lines and the problems of its result."""
     if operation.signs:
+        operation.check_arguments(arguments, "form")  # A subprocess would not name the field.
         words = _list_words(operation, arguments, is_abridged=False)
-        lines = stewards.run_as_steward(peer, words, form.get("passphrase", "")).splitlines()
-    else:
-        result = operation.run(operation.get_subject(peer), arguments, "form")
-        lines = [*result.lines, *result.list_problems()]
-        result.confirm_shown()
-    first_id = next((line for line in lines if isinstance(line, IdLine)), "")
-    next_path = form.get("next", "").replace("{id}", first_id)
-    return FormResult(
-        choose_next_path(next_path, "/run"),
-        "\n".join(unstyle(line) for line in lines if not isinstance(line, IdLine)),
-        join_command(["peer", *_list_words(operation, arguments, is_abridged=True)]),
-    )
+        return stewards.run_as_steward(peer, words, passphrase).splitlines(), []
+    result = operation.run(operation.get_subject(peer), arguments, "form")
+    lines, problems = list(result.lines), result.list_problems()
+    result.confirm_shown()
+    return lines, problems
+
+
+def _find_field(
+    operation: Operation[Any, ..., Any], arguments: Mapping[str, Any], form: Form, error: SomaError
+) -> str:
+    """Return the field that an error concerns, or "" if it concerns the whole form.
+
+    A secret is in the text. Otherwise the error's first option names the field. Without one, an
+    unknown name is the operation's first argument, and invalid input is the only typed field.
+    """
+    fixed = form.get("fixed", "").split()
+    shown = [each for each in operation.parameters if each.name not in fixed]
+    typed = [each for each in shown if each.name in arguments]
+    if isinstance(error, SecretError):
+        return next((each.name for each in typed if each.details.is_text), "")
+    if not isinstance(error, UsageError | NotFoundError):
+        return ""
+    if parameter := find_named_parameter(error.problem.partition("; ")[0], shown):
+        return parameter.name
+    if isinstance(error, NotFoundError) or not typed:
+        return next((each.name for each in operation.parameters[:1] if each in shown), "")
+    return typed[0].name if len(typed) == 1 else ""
 
 
 def _list_words(

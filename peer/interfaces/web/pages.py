@@ -29,6 +29,8 @@ from peer.interfaces.web import (
     approvals,
     charts,
     filters,
+    form_errors,
+    form_fields,
     graphs,
     knowledge,
     messages,
@@ -41,7 +43,6 @@ from peer.interfaces.web import (
 from peer.interfaces.web.markdown import render_markdown
 from peer.interfaces.web.models import (
     PAGES,
-    Form,
     FormResult,
     Page,
     PageBuilder,
@@ -80,10 +81,9 @@ _CORE_PAGES = Pages(
         "/approvals/{id}/rule": approvals.build_rule_page,
         "/approvals/{id}/{decision}": approvals.decide_approval,
         **actions.FORM_ROUTES,
+        "/agents/{name}/send": agent.send_message,
     },
-    uploads={"/agents/{name}/send": agent.send_message},
     files={"/files/{id}/{number}/{name}": requests.read_file},
-    text_fields=("text", "reason", approvals.VALUE_PREFIX),
 )
 
 
@@ -114,26 +114,9 @@ def render_page(peer: Peer, builder: PageBuilder, request: PageRequest) -> str:
     return _render_template(peer, build_page(peer, builder, request), request.form_result)
 
 
-def render_error_page(peer: Peer, error: SomaError, form: Form | None = None) -> str:
-    """Return the HTML of an error page.
-
-    Args:
-        peer: The local peer.
-        error: The error to show.
-        form: The form that failed. Its text is shown, so that the user need not retype it.
-    """
-    prefixes = tuple(prefix for page_set in list_page_sets() for prefix in page_set.text_fields)
-    texts = (text for name, text in (form or {}).items() if name.startswith(prefixes))
-    submitted_text = "\n\n".join(texts).strip()
-    return _render_template(
-        peer,
-        Page(
-            "error.html",
-            "",
-            "That did not work",
-            {"text": str(error), "submitted_text": submitted_text},
-        ),
-    )
+def render_error_page(peer: Peer, error: SomaError) -> str:
+    """Return the HTML that replaces a page which cannot be built."""
+    return _render_template(peer, form_errors.build_error_page(error, {}))
 
 
 def render_login_redirect() -> str:
@@ -184,6 +167,8 @@ def _load_templates() -> Environment:
     environment.globals.update(
         parts=_list_templates,
         get_operation=find_operation,
+        list_fields=form_fields.list_fields,
+        make_form_id=form_fields.make_form_id,
         suggest_decision=suggest_decision,
         format_id=format_id,
         describe_origin=describe_origin,

@@ -5,34 +5,27 @@ data is read, and every response forbids third-party scripts and framing. The on
 session cookie. These checks also cover every route that an extension adds.
 
 A GET only sets read markers, records what the user has been shown, and plans an undo.
-Each request opens its
-own `Peer` in the thread that serves it. Forms are idempotent: each has an id and is executed only
-once. Pages are built in `pages`, and forms are handled in `actions`. An open event stream also
-keeps the peer in sync; see `sync`.
+Each request opens its own `Peer` in the thread that serves it. Pages are built in `pages`, and
+forms are received in `submissions`. An open event stream also keeps the peer in sync; see `sync`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
-from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import closing, suppress
 from functools import partial
 from socket import socket
-from threading import Lock
-from urllib.parse import parse_qsl, urlencode
 
 import uvicorn
 from starlette.applications import Starlette
 from starlette.concurrency import run_in_threadpool
-from starlette.datastructures import UploadFile
 from starlette.requests import Request
 from starlette.responses import (
     FileResponse,
     HTMLResponse,
     PlainTextResponse,
-    RedirectResponse,
     Response,
     StreamingResponse,
 )
@@ -40,7 +33,6 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from peer.agents.replication.copies import list_copy_folders
-from peer.bus.mail.attachments import AttachmentSource, format_file_name
 from peer.home.agent_facts import list_agent_folders
 from peer.home.clock import SystemClock, SystemEntropy
 from peer.home.storage import open_home_in
@@ -49,26 +41,17 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import auth, pages
 from peer.interfaces.web.models import (
     FileHandler,
-    Form,
-    FormHandler,
-    FormResult,
-    Page,
     PageBuilder,
     PageRequest,
     Pages,
-    UploadForm,
 )
+from peer.interfaces.web.submissions import Submissions, get_status_code
 from peer.interfaces.web.sync import DashboardSync
 from peer.platform.web import allow_port_reuse
 from peer.service.daemon.upgrade import is_installation_replaced
-from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
+from soma_protocol.errors import SomaError, UsageError
 
 ADDRESS = "127.0.0.1"
-MAX_BODY_BYTES = 1 << 20
-MAX_UPLOAD_BYTES = 256 << 20
-_UPLOAD_TOO_LARGE = PlainTextResponse("The files exceed 256 MiB; go back and send fewer", 413)
-_MAX_REMEMBERED_FORMS = 1_000
-_BODY_TOO_LARGE = PlainTextResponse("The form is too large", 413)
 _REPLACED = PlainTextResponse(
     "soma-network was upgraded or removed, so nothing was changed. Stop `peer web` "
     "with Ctrl-C and start it again",
@@ -90,12 +73,6 @@ _SECURITY_HEADERS = [
         "cross-origin-resource-policy": "same-origin",
     }.items()
 ]
-_ERROR_STATUS_CODES: dict[type, int] = {
-    UsageError: 400,
-    HumanNeededError: 403,
-    NotFoundError: 404,
-    ShareError: 503,
-}
 
 POLL_INTERVAL_S = 0.5
 _CHANGED = "data: changed\n\n"
@@ -112,8 +89,7 @@ class Dashboard:
         self.entropy = SystemEntropy()
         self.sync = DashboardSync(self.open_peer, self.clock)
         self.server: uvicorn.Server | None = None
-        self.form_lock = Lock()  # Serializes forms, so that a double click finds the first result.
-        self._form_results: OrderedDict[str, FormResult] = OrderedDict()  # By form id.
+        self.submissions = Submissions(self.open_peer)
 
     @property
     def origin(self) -> str:
@@ -142,16 +118,6 @@ class Dashboard:
         """Return whether a session cookie is valid."""
         with closing(open_home_in(self.folder)) as home:
             return auth.is_valid_session(home, session, self.clock)
-
-    def get_form_result(self, form_id: str) -> FormResult | None:
-        """Return the result of a form that was already executed, or None."""
-        return self._form_results.get(form_id)
-
-    def store_form_result(self, form_id: str, result: FormResult) -> None:
-        """Store a form's result, so that submitting the form again has no effect."""
-        self._form_results[form_id] = result
-        if len(self._form_results) > _MAX_REMEMBERED_FORMS:
-            self._form_results.popitem(last=False)
 
 
 class AuthMiddleware:
@@ -228,9 +194,7 @@ def _list_routes(dashboard: Dashboard, page_set: Pages) -> Iterator[Route]:
     for path, read in page_set.files.items():
         yield Route(path, partial(_handle_file, dashboard, read), methods=["GET"])
     for path, submit in page_set.forms.items():
-        yield Route(path, partial(_handle_form, dashboard, submit), methods=["POST"])
-    for path, submit in page_set.uploads.items():
-        yield Route(path, partial(_handle_upload, dashboard, submit), methods=["POST"])
+        yield Route(path, partial(dashboard.submissions.handle, submit), methods=["POST"])
 
 
 async def _handle_login(dashboard: Dashboard, request: Request) -> Response:
@@ -272,19 +236,23 @@ async def _handle_static_file(folder: str, name: str, request: Request) -> Respo
 
 
 async def _handle_page(dashboard: Dashboard, build_page: PageBuilder, request: Request) -> Response:
-    form_result = dashboard.get_form_result(request.query_params.get("done", ""))
+    form_result = dashboard.submissions.get_result(request.query_params.get("done", ""))
 
     def respond() -> Response:
         with dashboard.open_peer() as peer:
             is_prefetch = "prefetch" in request.headers.get("sec-purpose", "")
             is_seen = not (is_prefetch or "x-unattended" in request.headers)
             page_request = PageRequest(
-                request.query_params, request.path_params, form_result, is_seen
+                request.query_params,
+                request.path_params,
+                form_result,
+                is_seen,
+                dashboard.submissions.outputs,
             )
             try:
                 return HTMLResponse(pages.render_page(peer, build_page, page_request))
             except SomaError as error:
-                return HTMLResponse(pages.render_error_page(peer, error), _get_status_code(error))
+                return HTMLResponse(pages.render_error_page(peer, error), get_status_code(error))
 
     return await run_in_threadpool(respond)
 
@@ -295,85 +263,10 @@ async def _handle_file(dashboard: Dashboard, read: FileHandler, request: Request
             try:
                 data, media_type = read(peer, request.query_params, **request.path_params)
             except SomaError as error:
-                return PlainTextResponse(str(error), _get_status_code(error))
+                return PlainTextResponse(str(error), get_status_code(error))
             return Response(data, media_type=media_type)
 
     return await run_in_threadpool(respond)
-
-
-async def read_body(request: Request, max_bytes: int) -> bytes | None:
-    """Return a request's body, or None if it exceeds `max_bytes`."""
-    data = b""
-    async for chunk in request.stream():
-        data += chunk
-        if len(data) > max_bytes:
-            return None
-    return data
-
-
-async def _handle_form(dashboard: Dashboard, handler: FormHandler, request: Request) -> Response:
-    data = await read_body(request, MAX_BODY_BYTES)
-    if data is None:
-        return _BODY_TOO_LARGE
-    form = dict(parse_qsl(data.decode(errors="replace"), keep_blank_values=True))
-    return await _submit(dashboard, handler, request, form)
-
-
-async def _handle_upload(dashboard: Dashboard, handler: FormHandler, request: Request) -> Response:
-    size = request.headers.get("content-length", "")
-    is_bounded = size.isdecimal() and "transfer-encoding" not in request.headers
-    if not is_bounded or int(size) > MAX_UPLOAD_BYTES:
-        return _UPLOAD_TOO_LARGE
-    async with request.form(max_part_size=MAX_BODY_BYTES) as fields:
-        form = UploadForm({name: text for name, text in fields.items() if isinstance(text, str)})
-        form.files = [
-            AttachmentSource(format_file_name(file.filename), partial(_read_upload, file))
-            for _, file in fields.multi_items()
-            if isinstance(file, UploadFile) and file.filename
-        ]
-        return await _submit(dashboard, handler, request, form)
-
-
-def _read_upload(upload: UploadFile) -> Iterator[bytes]:
-    upload.file.seek(0)
-    yield from iter(partial(upload.file.read, MAX_BODY_BYTES), b"")
-
-
-async def _submit(
-    dashboard: Dashboard, handler: FormHandler, request: Request, form: Form
-) -> Response:
-    form_id = form.get("form") or dashboard.entropy.random_bytes(8).hex()
-
-    def respond() -> Response:
-        with dashboard.form_lock, dashboard.open_peer() as peer:
-            try:
-                result = dashboard.get_form_result(form_id) or handler(
-                    peer, form, **request.path_params
-                )
-            except SomaError as error:
-                return HTMLResponse(
-                    pages.render_error_page(peer, error, form),
-                    _get_status_code(error),
-                )
-            if isinstance(page := result, Page):
-                return HTMLResponse(pages.render_page(peer, lambda *_: page, PageRequest({}, {})))
-            assert isinstance(result, FormResult)
-            dashboard.store_form_result(form_id, result)
-        path, _, fragment = result.next_path.partition("#")
-        path, _, query = path.partition("?")
-        query += "&" * bool(query) + urlencode({"done": form_id})
-        # A script cannot read the address of a redirect, so `forms.js` asks for it in a success.
-        status_code = 200 if "x-no-redirect" in request.headers else 303
-        return RedirectResponse(f"{path}?{query}{'#' * bool(fragment)}{fragment}", status_code)
-
-    return await run_in_threadpool(respond)
-
-
-def _get_status_code(error: SomaError) -> int:
-    return next(
-        (_ERROR_STATUS_CODES[kind] for kind in type(error).__mro__ if kind in _ERROR_STATUS_CODES),
-        409,
-    )
 
 
 def open_listening_socket(port: int) -> socket:

@@ -16,6 +16,7 @@ from peer.home.storage.paths import get_home_root
 from peer.home.version import PEER_COMMAND
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.locator import Locator
+from peer.interfaces.web.models import FieldError
 from peer.trust.governance.refresh import read_local_documents
 from soma_protocol.errors import (
     HumanNeededError,
@@ -27,6 +28,7 @@ from soma_protocol.errors import (
 from soma_protocol.records import record
 
 _COMMAND_TIMEOUT_S = 90
+_PASSPHRASE_OPTION = "--passphrase-file"
 
 
 @record
@@ -75,7 +77,7 @@ def run_as_steward(peer: Peer, words: Sequence[str], passphrase: str) -> str:
     ]
     if passphrase:
         end = words.index("--")
-        words = [*words[:end], "--passphrase-file", "-", *words[end:]]
+        words = [*words[:end], _PASSPHRASE_OPTION, "-", *words[end:]]
     try:
         result = subprocess.run(
             [*PEER_COMMAND, *options, *words],
@@ -92,9 +94,17 @@ def run_as_steward(peer: Peer, words: Sequence[str], passphrase: str) -> str:
         ) from error
     if result.returncode:
         last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise SomaError(last_line.removeprefix("peer: ") or "the command failed")
+        raise _restore_error(result.returncode, last_line.removeprefix("peer: "))
     read_local_documents(peer.local)  # Make the result visible without waiting for a tick.
     return result.stdout.decode(errors="replace").strip()
+
+
+def _restore_error(exit_code: int, message: str) -> SomaError:
+    """Return the error that a command has reported with its exit code and message."""
+    if _PASSPHRASE_OPTION in message:
+        return FieldError("passphrase", message.partition("; ")[0], "enter the key's passphrase")
+    kinds = {kind.exit_code: kind for kind in (UsageError, NotFoundError)}
+    return kinds.get(exit_code, SomaError)(message or "the command failed")
 
 
 def _make_locator(peer: Peer) -> Locator:

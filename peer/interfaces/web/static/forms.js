@@ -51,6 +51,7 @@ function clearSent(form, sent) {
 
 async function submit(form, button) {
   const fields = new FormData(form, button);
+  clearError(form); // An error may have added a field.
   const body = form.enctype === "multipart/form-data" ? fields : new URLSearchParams(fields);
   const action = button?.getAttribute("formaction") ?? form.getAttribute("action");
   let reply, page;
@@ -78,7 +79,6 @@ document.addEventListener("submit", async (event) => {
   event.preventDefault();
   const question = form.getAttribute("data-confirm");
   if (form.ariaBusy || (question && !confirm(question))) return;
-  clearError(form);
   form.ariaBusy = "true";
   await submit(form, button).finally(() => (form.ariaBusy = null));
 });

@@ -1,0 +1,180 @@
+"""Receive the dashboard's forms, run each at most once, and answer with a redirect or an error.
+
+Every route takes a form with or without files. A failure is answered with a page that has the
+element `#form-error`, which the dashboard's script shows beside the field that it names.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections import OrderedDict
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, nullcontext
+from functools import partial
+from threading import Lock
+from urllib.parse import parse_qsl, urlencode
+
+from starlette.concurrency import run_in_threadpool
+from starlette.datastructures import UploadFile
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+from starlette.responses import HTMLResponse, RedirectResponse, Response
+
+from peer.bus.mail.attachments import AttachmentSource, format_file_name
+from peer.home.clock import SystemEntropy
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.web import pages
+from peer.interfaces.web.form_errors import ALLOW_SECRET, build_error_page
+from peer.interfaces.web.models import (
+    CommandOutput,
+    Form,
+    FormHandler,
+    FormResult,
+    Page,
+    PageRequest,
+    UploadForm,
+)
+from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
+
+MAX_BODY_BYTES = 1 << 20
+MAX_UPLOAD_BYTES = 256 << 20
+_MAX_REMEMBERED_FORMS = 1_000
+
+
+class _OversizedFormError(UsageError):
+    """A form's text or files exceed their limit, so it was not read."""
+
+
+_STATUS_CODES: dict[type, int] = {
+    _OversizedFormError: 413,
+    UsageError: 400,
+    HumanNeededError: 403,
+    NotFoundError: 404,
+    ShareError: 503,
+}
+
+
+class Submissions:
+    """The forms that a dashboard has executed.
+
+    Attributes:
+        outputs: The latest output of each form of the Commands page, by the operation's words.
+    """
+
+    def __init__(self, open_peer: Callable[[], Peer]) -> None:
+        self.outputs: dict[str, CommandOutput] = {}
+        self._open_peer = open_peer
+        self._lock = Lock()  # Serializes forms, so that a double click finds the first result.
+        self._results: OrderedDict[str, FormResult] = OrderedDict()
+
+    def get_result(self, submission_id: str) -> FormResult | None:
+        """Return the result of a form that was already executed, or None."""
+        return self._results.get(submission_id)
+
+    async def handle(self, handler: FormHandler, request: Request) -> Response:
+        """Read a form, and pass it to its handler unless it has been executed."""
+        try:
+            async with _read_form(request) as form:
+                return await run_in_threadpool(self._execute, handler, form, request)
+        except UsageError as error:
+            return await run_in_threadpool(self._reject, error, {})
+
+    def _execute(self, handler: FormHandler, form: Form, request: Request) -> Response:
+        try:
+            with self._lock, self._open_peer() as peer:
+                with peer.allow_secrets() if form.get(ALLOW_SECRET) else nullcontext():
+                    result = self._results.get(form["form"]) or handler(
+                        peer, form, **request.path_params
+                    )
+                if isinstance(result, Page):
+                    return _render(peer, result)
+                self._store(form["form"], result)
+        except SomaError as error:
+            return self._reject(error, form)
+        next_path, _, fragment = result.next_path.partition("#")
+        next_path, _, query = next_path.partition("?")
+        query += "&" * bool(query) + urlencode({"done": form["form"]})
+        # A script cannot read the address of a redirect, so `forms.js` asks for it in a success.
+        status_code = 200 if "x-no-redirect" in request.headers else 303
+        return RedirectResponse(f"{next_path}?{query}{'#' * bool(fragment)}{fragment}", status_code)
+
+    def _store(self, submission_id: str, result: FormResult) -> None:
+        self._results[submission_id] = result
+        if len(self._results) > _MAX_REMEMBERED_FORMS:
+            self._results.popitem(last=False)
+        if result.output:
+            self.outputs[result.output.words] = result.output
+
+    def _reject(self, error: SomaError, form: Form) -> Response:
+        with self._open_peer() as peer:
+            return _render(peer, build_error_page(error, form), get_status_code(error))
+
+
+def _render(peer: Peer, page: Page, status_code: int = 200) -> Response:
+    return HTMLResponse(pages.render_page(peer, lambda *_: page, PageRequest({}, {})), status_code)
+
+
+def get_status_code(error: SomaError) -> int:
+    """Return the HTTP status that reports an error."""
+    return next((_STATUS_CODES[kind] for kind in type(error).__mro__ if kind in _STATUS_CODES), 409)
+
+
+async def read_body(request: Request, max_bytes: int) -> bytes | None:
+    """Return a request's body, or None if it exceeds `max_bytes`."""
+    data = b""
+    async for chunk in request.stream():
+        data += chunk
+        if len(data) > max_bytes:
+            return None
+    return data
+
+
+@asynccontextmanager
+async def _read_form(request: Request) -> AsyncIterator[UploadForm]:
+    """Yield a request's form, whose field `form` identifies the submission.
+
+    Raises:
+        UsageError: The form is too large or malformed.
+    """
+    if not request.headers.get("content-type", "").startswith("multipart/"):
+        data = await read_body(request, MAX_BODY_BYTES)
+        if data is None:
+            raise _OversizedFormError(f"the text exceeds {MAX_BODY_BYTES >> 20} MiB", "shorten it")
+        pairs = parse_qsl(data.decode(errors="replace"), keep_blank_values=True)
+        yield _build_form(request, dict(pairs), [])
+        return
+    size = request.headers.get("content-length", "")
+    is_bounded = size.isdecimal() and "transfer-encoding" not in request.headers
+    if not is_bounded or int(size) > MAX_UPLOAD_BYTES:
+        raise _OversizedFormError(f"the files exceed {MAX_UPLOAD_BYTES >> 20} MiB", "attach fewer")
+    try:
+        fields = await request.form(max_part_size=MAX_BODY_BYTES)
+    except HTTPException as error:
+        problem = f"the form cannot be read ({error.detail.removesuffix('.')})"
+        raise UsageError(problem, "shorten the text, or attach fewer files") from error
+    try:
+        texts = {name: text for name, text in fields.items() if isinstance(text, str)}
+        files = [file for _, file in fields.multi_items() if isinstance(file, UploadFile)]
+        yield _build_form(request, texts, [file for file in files if file.filename])
+    finally:
+        await fields.close()
+
+
+def _build_form(request: Request, texts: dict[str, str], files: list[UploadFile]) -> UploadForm:
+    # A form that is sent again with other input, as after the Back button, is a new submission.
+    fields = {name: text for name, text in texts.items() if name != "passphrase"}
+    content = request.url.path, sorted(fields.items()), [(f.filename, f.size) for f in files]
+    digest = hashlib.sha256(repr(content).encode()).hexdigest()[:24]
+    form = UploadForm(
+        texts, form=digest if texts.get("form") else SystemEntropy().random_bytes(12).hex()
+    )
+    form.files = [
+        AttachmentSource(format_file_name(file.filename or ""), partial(_read_upload, file))
+        for file in files
+    ]
+    return form
+
+
+def _read_upload(upload: UploadFile) -> Iterator[bytes]:
+    upload.file.seek(0)
+    yield from iter(partial(upload.file.read, MAX_BODY_BYTES), b"")
