@@ -25,6 +25,7 @@ Scope = Annotated[str | None, Param(metavar="S")]
 
 @operation(
     "charter goal add",
+    callers=("form",),
     signs=True,
     examples=[
         'peer charter goal add clean-stock "Know what we have."',
@@ -53,6 +54,7 @@ def add_goal(
 
 @operation(
     "charter goal retire",
+    callers=("form",),
     signs=True,
     examples=['peer charter goal retire clean-stock --reason "We know it."'],
 )
@@ -76,6 +78,7 @@ def retire_goal(
 
 @operation(
     "charter value add",
+    callers=("form",),
     signs=True,
     examples=['peer charter value add consent "Never buy addresses."'],
 )
@@ -96,7 +99,12 @@ def add_value(
     return _report(charter, {"value": id, "text": text}, outcome, changed=changed)
 
 
-@operation("charter value retire", signs=True, examples=["peer charter value retire consent"])
+@operation(
+    "charter value retire",
+    callers=("form",),
+    signs=True,
+    examples=["peer charter value retire consent"],
+)
 def retire_value(signing: SigningSession, id: str, *, scope: Scope = None) -> Result[Row]:
     """Remove the value ID.
 

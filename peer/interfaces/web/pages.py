@@ -24,14 +24,15 @@ from peer.interfaces.operation import find_operation
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.hooks import refresh_views
 from peer.interfaces.web import (
-    actions,
     agent,
     approvals,
+    charter,
     charts,
     filters,
     form_errors,
     form_fields,
     graphs,
+    insight_forms,
     knowledge,
     messages,
     network,
@@ -80,7 +81,9 @@ _CORE_PAGES = Pages(
         "/approvals": approvals.decide_selected,
         "/approvals/{id}/rule": approvals.build_rule_page,
         "/approvals/{id}/{decision}": approvals.decide_approval,
-        **actions.FORM_ROUTES,
+        "/charter/goals": charter.add_goal,
+        "/charter/values": charter.add_value,
+        **insight_forms.FORM_ROUTES,
         "/agents/{name}/send": agent.send_message,
     },
     files={"/files/{id}/{number}/{name}": requests.read_file},

@@ -36,6 +36,7 @@ class LocalSteward:
     """A steward whose key is in this home, and the ways to unlock it."""
 
     name: str
+    key: str
     protection: keys.KeyProtection
 
 
@@ -47,7 +48,7 @@ def find_local_steward(peer: Peer) -> LocalSteward | None:
         return None
     if (identity.address, identity.network) != (peer.address, peer.identity.network):
         return None
-    return LocalSteward(identity.name, keys.read_protection(folder))
+    return LocalSteward(identity.name, identity.key, keys.read_protection(folder))
 
 
 def run_as_steward(peer: Peer, words: Sequence[str], passphrase: str) -> str:

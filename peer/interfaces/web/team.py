@@ -21,14 +21,13 @@ from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.changes import describe_changes
+from peer.interfaces.web.charter import describe_charter
 from peer.interfaces.web.messages import list_conversations
 from peer.interfaces.web.models import Page, PageRequest
 from peer.interfaces.web.network import describe_member
 from peer.interfaces.web.requests import describe_open_requests
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.approvals.kinds import format_id
-from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.goals import list_values
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError
 
@@ -53,7 +52,7 @@ class ItemLink(NamedTuple):
 
 
 def _describe_team(peer: Peer, status: Status) -> Row:
-    """Return the agents, their open requests and changes, the mail, the charter and the cost."""
+    """Return the agents, their open requests and changes, the mail and the cost."""
     members = list_members(peer.local)
     agents = [describe_agent(peer, members, agent) for agent in status.agents]
     return {
@@ -61,8 +60,6 @@ def _describe_team(peer: Peer, status: Status) -> Row:
         "conversations": list_conversations(peer, None, MAX_CONVERSATIONS),
         "listing": describe_open_requests(peer, MAX_REQUESTS),
         "changes": describe_changes(peer.local),
-        "goals": [goal.to_json() for goal in status.goals],
-        "values": list_values(get_authorization(peer.local).policy.charters),
         "daily_cost": sum(agent.daily_cost for agent in status.agents),
         "has_unknown_cost": any(agent.has_unknown_cost for agent in status.agents),
     }
@@ -100,6 +97,7 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
     values = {
         "team": team,
         "status": status,
+        "charter": describe_charter(peer, request),
         "attention_text": attention_text,
         "problems": problems,
         "action_items": action_items,

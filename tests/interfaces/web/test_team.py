@@ -65,7 +65,7 @@ def test_opening_page_agrees_with_status_about_the_agents_of_both_machines(lapto
         ("research", "kay", 0),
         ("writing", "kay", 1),
     ]
-    assert team["goals"] == status["goals"]
+    assert [goal["text"] for goal in status["goals"]] == ["Reach 1,000 subscribers."]
     page = web.get("/")
     for text in ("$1.25", "Checks the backups", "Reach 1,000 subscribers.", "Never buy address"):
         assert text in ParsedPage(page).text
