@@ -25,6 +25,7 @@ from peer.home.text import Row
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker
 from peer.trust.policy import build_classifier
+from soma_protocol import DAY_MS
 from soma_protocol.errors import SomaError
 
 
@@ -37,6 +38,7 @@ class MemberUsage(NamedTuple):
             seen; `external` for a worker in another cluster; or `removed` if its key was revoked.
         reported_ms: The local time up to which the figures are complete, if there is one.
         has_report: Whether its own figures are known, even if they are for another period.
+        is_from_report: Whether they come from its report, which has only the last `REPORTED_DAYS`.
     """
 
     address: str
@@ -44,6 +46,7 @@ class MemberUsage(NamedTuple):
     reported_ms: int | None
     entries: Sequence[Usage]
     has_report: bool = False
+    is_from_report: bool = True
 
 
 def sum_usage(entries: Sequence[Usage]) -> Row:
@@ -56,9 +59,18 @@ def sum_usage(entries: Sequence[Usage]) -> Row:
     }
 
 
-def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
-    """Return the usage since a time of each member, and of other workers for the user."""
-    members = _read_members(peer, since_ms)
+def collect_usage(
+    peer: LocalPeer, since_ms: int, *, by_local_day: bool = False
+) -> list[MemberUsage]:
+    """Return the usage since a time of each member, and of other workers for the user.
+
+    Args:
+        peer: The local peer.
+        since_ms: The start of the period.
+        by_local_day: Whether each entry's time must name its day in the local time zone. That is
+            exact for a database, and the best estimate for a report.
+    """
+    members = _read_members(peer, since_ms, by_local_day=by_local_day)
 
     def find_payer(reporter: str, name: str) -> str:
         agent = members.get(peer.full_address(name or reporter), members[reporter])
@@ -99,13 +111,15 @@ def list_own_usage(peer: LocalPeer, since_ms: int) -> list[Usage]:
     return [usage for usage in entries if usage.worker not in counted]
 
 
-def _read_members(peer: LocalPeer, since_ms: int) -> dict[str, MemberUsage]:
+def _read_members(
+    peer: LocalPeer, since_ms: int, *, by_local_day: bool = False
+) -> dict[str, MemberUsage]:
     """Return each member's own figures by its address, with those that it has of other workers."""
     now_ms = peer.clock.wall_ms()
     start_ms = get_period_start(since_ms, now_ms)
     members = {
-        address: MemberUsage(address, "current", now_ms, entries, has_report=True)
-        for address, entries in _read_local_peers(peer, start_ms)
+        member.address: member
+        for member in _read_local_peers(peer, start_ms, by_local_day=by_local_day)
     }
     reporters = spending.list_reporters(peer)
     for name in {*get_authorization(peer).active_members, *reporters}:
@@ -114,10 +128,22 @@ def _read_members(peer: LocalPeer, since_ms: int) -> dict[str, MemberUsage]:
                 entries=spending.list_remote_usage(peer, name, start_ms),
                 has_report=name in reporters,
             )
-    return {
-        address: member._replace(entries=_select_since(member.entries, since_ms, now_ms))
-        for address, member in members.items()
-    }
+
+    def select(member: MemberUsage) -> list[Usage]:
+        if not by_local_day:
+            return _select_since(member.entries, since_ms, now_ms)
+        dated = (
+            _centre(each, now_ms) if member.is_from_report else each for each in member.entries
+        )
+        return [usage for usage in dated if usage.at_ms >= since_ms]
+
+    return {address: member._replace(entries=select(member)) for address, member in members.items()}
+
+
+def _centre(usage: Usage, now_ms: int) -> Usage:
+    """Date several runs of a reported day by its middle, not by the last of them."""
+    middle_ms = get_period_start(usage.at_ms, now_ms) + DAY_MS // 2
+    return usage._replace(at_ms=min(usage.at_ms, middle_ms)) if usage.runs > 1 else usage
 
 
 def _select_since(entries: Sequence[Usage], since_ms: int, now_ms: int) -> list[Usage]:
@@ -128,18 +154,24 @@ def _select_since(entries: Sequence[Usage], since_ms: int, now_ms: int) -> list[
     return [usage for usage in entries if usage.at_ms >= first_ms]
 
 
-def _read_local_peers(peer: LocalPeer, since_ms: int) -> Iterator[tuple[str, list[Usage]]]:
-    """Yield the address and the usage of each member in the local home."""
+def _read_local_peers(
+    peer: LocalPeer, since_ms: int, *, by_local_day: bool
+) -> Iterator[MemberUsage]:
+    """Yield the usage of each member in the local home."""
+    now_ms = peer.clock.wall_ms()
 
-    def read(other: LocalPeer) -> list[Usage]:
+    def read(other: LocalPeer) -> MemberUsage:
+        member = MemberUsage(other.address, "current", now_ms, (), has_report=True)
         # A turn may serve an outsider, so an agent gets no private names, not even its own.
         is_own = other is peer or build_classifier(peer).has_same_user(other.address)
         if is_agent_home(peer.home) or not is_own:
-            return spending.list_published_usage(other)
-        totals = other.home[UsageStore].list_usage(since_ms, peer.clock.wall_ms())
-        return [usage._replace(is_private=False) for usage in totals]
+            return member._replace(entries=spending.list_published_usage(other))
+        store = other.home[UsageStore]
+        totals = (store.list_daily_usage if by_local_day else store.list_usage)(since_ms, now_ms)
+        entries = [usage._replace(is_private=False) for usage in totals]
+        return member._replace(entries=entries, is_from_report=False)
 
-    yield peer.address, read(peer)
+    yield read(peer)
     if peer.folder is None:
         return
     authorization = get_authorization(peer)
@@ -151,7 +183,7 @@ def _read_local_peers(peer: LocalPeer, since_ms: int) -> Iterator[tuple[str, lis
                 with closing(other.home):
                     # A copy that was replaced no longer has the member's figures.
                     if get_authorization(other).member is not None:
-                        yield identity.address, read(other)
+                        yield read(other)
 
 
 def _describe_neighbour(peer: LocalPeer, address: str) -> MemberUsage:

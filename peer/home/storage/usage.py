@@ -31,13 +31,18 @@ _HAS_REACHED_MODEL = (
 )
 _SELECT_VALUE = "SELECT value FROM key_value WHERE name = ?"
 _IS_UNPRICED = "(charge > 0 OR NOT (micro_usd OR is_free))"
-_SELECT_USAGE = (
+_SELECT_TOTALS = (
     f"SELECT max({RUN_TIME}), sum(tokens), sum(micro_usd), count(*), sum({_IS_UNPRICED}),"
     " CASE WHEN is_pool_run THEN 'pool' ELSE engine END, model, project, labels, is_private,"
     f" submitter, iif(turn_id, '', agent), goal FROM run WHERE {RUN_TIME} BETWEEN ?1 AND ?2"
-    f" AND (is_own OR is_pool_run) AND {_HAS_REACHED_MODEL} GROUP BY {RUN_TIME}"
-    f" - {RUN_TIME} % CASE WHEN {RUN_TIME} < ?3 THEN {DAY_MS} ELSE {HOUR_MS} END,"
-    " 6, 7, 8, 9, 10, 11, 12, 13 ORDER BY 1"
+    f" AND (is_own OR is_pool_run) AND {_HAS_REACHED_MODEL}"
+    " GROUP BY {period}, 6, 7, 8, 9, 10, 11, 12, 13 ORDER BY 1"
+)
+_SELECT_USAGE = _SELECT_TOTALS.format(
+    period=f"{RUN_TIME} - {RUN_TIME} % CASE WHEN {RUN_TIME} < ?3 THEN {DAY_MS} ELSE {HOUR_MS} END"
+)
+_SELECT_DAILY_USAGE = _SELECT_TOTALS.format(
+    period=f"date({RUN_TIME} / 1000, 'unixepoch', 'localtime')"
 )
 _SUM_REQUESTS = (
     f"SELECT request_id, max({RUN_TIME}), {RUN_SUMS} FROM run WHERE +agent = ?1 AND request_id IN"
@@ -101,6 +106,12 @@ def get_period_start(at_ms: int, now_ms: int) -> int:
 
 def _get_hourly_start(now_ms: int) -> int:
     return (now_ms - _HOURLY_MS) // DAY_MS * DAY_MS
+
+
+def _load_usage(row: Row) -> Usage:
+    engine, model, project, labels, is_private, *owners = row[5:]
+    names = f"{engine} {model}".rstrip(), project, tuple(labels.split()), bool(is_private)
+    return Usage._make([*row[:5], *names, *owners, engine if "@" in engine else ""])
 
 
 class UsageStore(Store):
@@ -196,13 +207,13 @@ class UsageStore(Store):
         start_ms = get_period_start(since_ms, now_ms)
         is_recent = start_ms >= get_period_start(now_ms - REPORTED_DAYS * DAY_MS, now_ms)
         rows = self._load_totals(now_ms) if is_recent else None
-        totals = []
-        for row in self._read_totals(start_ms, now_ms) if rows is None else rows:
-            engine, model, project, labels, is_private, *owners = row[5:]
-            names = f"{engine} {model}".rstrip(), project, tuple(labels.split()), bool(is_private)
-            totals.append(Usage._make([*row[:5], *names, *owners, engine if "@" in engine else ""]))
+        totals = map(_load_usage, self._read_totals(start_ms, now_ms) if rows is None else rows)
         # A run more than a day ahead ran under a wrong clock, and would count for years.
         return [usage for usage in totals if start_ms <= usage.at_ms <= now_ms + DAY_MS]
+
+    def list_daily_usage(self, since_ms: int, now_ms: int) -> list[Usage]:
+        """Return the usage since a time by the days of the local time zone, oldest first."""
+        return [*map(_load_usage, self._db.read(_SELECT_DAILY_USAGE, since_ms, now_ms + DAY_MS))]
 
     def keep_totals(self, now_ms: int) -> None:
         """Store the totals of the reported days, so that reading them needs no run."""

@@ -6,7 +6,7 @@ have text labels for screen readers. This module reads no clock or home.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from hashlib import blake2b
 
 from markupsafe import Markup, escape
@@ -55,23 +55,3 @@ def draw_progress_bar(fraction: float, width: int, label: str) -> Markup:
     return _render_svg(
         width, 6, label, [track, _render_rect("f", 0, 0, min(fraction, 1) * width, 6)]
     )
-
-
-def draw_daily_costs(days: Sequence[tuple[str, float]], width: int = 1080) -> Markup:
-    """Draw a column chart of daily costs from (day label, US dollars) pairs."""
-    max_cost = max([0.01, *(cost for _, cost in days)])
-    step = width / max(len(days), 1)
-    parts = [_render_path("s-edge", f"M0 120.5H{width}")]
-    for index, (name, cost) in enumerate(days):
-        height = cost / max_cost * 110
-        x = index * step
-        is_today = index == len(days) - 1
-        css_class = "f" if is_today else "f-soft"
-        parts.append(
-            _render_rect(css_class, x, 120 - height, step - 4, height, f"{name}: ${cost:.2f}")
-        )
-        # A label ends at its column, so the first two columns have no room for one.
-        if index > 1 and index % 7 == (len(days) - 1) % 7:
-            position = f'x="{x + step - 4:g}" y="138"'
-            parts.append(f'<text {position} class="t-soft t-end">{escape(name)}</text>')
-    return _render_svg(width, 142, f"daily cost over {len(days)} days", parts)

@@ -83,12 +83,6 @@ def _format_relative_time(local_time: datetime, now: datetime) -> str:
     )
 
 
-def format_day(timestamp_ms: int, *, short: bool = False) -> str:
-    """Format a Unix time as a local date: `2026-12-21`, or `21 Dec` if `short` is set."""
-    local_time = _to_local_datetime(timestamp_ms)
-    return f"{local_time.day} {local_time:%b}" if short else f"{local_time:%Y-%m-%d}"
-
-
 def is_silent(neighbour: Neighbour) -> bool:
     """Return whether a neighbour's heartbeat is so old that it has probably stopped."""
     return neighbour.state in ("dead", "suspect")

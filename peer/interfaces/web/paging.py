@@ -19,6 +19,7 @@ class Paging(NamedTuple):
         total: The number of items in the whole list.
         parameter: The query parameter that has the number. Each list of a page has its own.
         query: The page's query, which the links to the other parts keep.
+        starts: The index at which each part begins, if the parts differ in their number of items.
     """
 
     number: int
@@ -26,15 +27,18 @@ class Paging(NamedTuple):
     total: int
     parameter: str
     query: Mapping[str, str]
+    starts: Sequence[int] = ()
 
     @property
     def start(self) -> int:
         """The index of the first item shown."""
-        return (self.number - 1) * self.size
+        return self.starts[self.number - 1] if self.starts else (self.number - 1) * self.size
 
     @property
     def stop(self) -> int:
         """The index after the last item shown."""
+        if self.starts:
+            return [*self.starts, self.total][self.number]
         return min(self.start + self.size, self.total)
 
     def select[T](self, items: Sequence[T]) -> Sequence[T]:
@@ -55,6 +59,27 @@ def choose_paging(request: PageRequest, total: int, size: int, parameter: str = 
     number = max(min(parse_number(request.query.get(parameter, "1")), -(-total // size)), 1)
     query = {name: value for name, value in request.query.items() if name != "done"}
     return Paging(number, size, total, parameter, query)
+
+
+def choose_weighted_paging(
+    request: PageRequest, weights: Sequence[int], budget: int, parameter: str = "page"
+) -> Paging:
+    """Do what `choose_paging` does for items of very different sizes.
+
+    Args:
+        request: The request for the page.
+        weights: The size of each item, such as its bytes in the page.
+        budget: The total weight of one part. A heavier item is a part of its own.
+        parameter: The query parameter that has the part's number.
+    """
+    starts, used = [0], 0
+    for index, weight in enumerate(weights):
+        if used and used + weight > budget:
+            starts.append(index)
+            used = 0
+        used += weight
+    paging = choose_paging(request, len(starts), 1, parameter)
+    return paging._replace(size=[*starts, len(weights)][1], total=len(weights), starts=starts)
 
 
 def parse_number(text: str) -> int:
