@@ -55,7 +55,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-changed test-integration test-core test-rest test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types types-portable layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs mutants fuzz soak drives crash \
-        networks sandbox postgres gitea nanobot hermes agentdojo mail-server browser-server github-api behaviours acceptance agents frameworks windows check check-full constraints clean
+        networks sandbox postgres gitea nanobot hermes agentdojo mail-server browser-server github-api axe behaviours acceptance agents frameworks windows check check-full constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -229,6 +229,9 @@ agentdojo:  ## Install AgentDojo, whose calls the benchmark `permissions` sends 
 github-api:  ## Install GitHub's API description for the tests of its adapter (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/github \
 	  @octokit/openapi@24.0.0 @octokit/graphql-schema@16.0.0
+
+axe:  ## Install axe-core for the dashboard's accessibility tests (needs npm)
+	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/axe axe-core@4.14.2
 
 behaviours: $(DEV) sandbox  ## Run careless, dishonest and honest agents on real packages (needs npm)
 	REQUIRE_SANDBOX=1 $(PYTEST) -n $(WORKERS) tests/coding/code/behaviours
