@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 import subprocess
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -20,11 +21,37 @@ from tests.support.servers.ports import reserve_port
 
 BROWSER = shutil.which("chromium") or shutil.which("google-chrome")
 DRIVER = shutil.which("chromedriver")
+AXE = Path(__file__).parents[2] / "build/axe/node_modules/axe-core/axe.min.js"
 NEEDS_BROWSER = pytest.mark.skipif(
-    not (BROWSER and DRIVER) and not os.environ.get("REQUIRE_BROWSER"),
-    reason="needs the packages chromium and chromium-driver",
+    not (BROWSER and DRIVER and AXE.exists()) and not os.environ.get("REQUIRE_BROWSER"),
+    reason="needs the packages chromium and chromium-driver, and `make axe`",
 )
+PAGE_LIMIT_BYTES = 150_000
 VIEWPORTS = [(1280, "light"), (1280, "dark"), (390, "light"), (390, "dark")]
+# Two runs of axe-core see both widths and both colour schemes.
+_AUDITED_VIEWPORTS = [(390, "dark"), (1280, "light")]
+_LAYOUT_FAULTS = Path(__file__).with_name("layout_faults.js")
+_MARKUP = """
+    return {
+      bytes: new Blob([document.documentElement.outerHTML]).size,
+      ids: [...document.querySelectorAll("[id]")].map((element) => element.getAttribute("id")),
+      headings: document.querySelectorAll("h1").length,
+    }"""
+_AXE_FAULTS = """
+    const rules = {"target-size": {enabled: true}};
+    const {violations} = await axe.run({resultTypes: ["violations"], preload: false, rules});
+    return violations
+      .filter(({impact}) => impact === "serious" || impact === "critical")
+      .flatMap(({id, nodes}) => nodes.slice(0, 3).map(
+        (node) => `${id}: ${node.html.slice(0, 200)} ${node.failureSummary}`))"""
+# A new document has no `submission`. A script that submits the form prevents the default action.
+_WATCH_SUBMISSION = """
+    window.submission = null;
+    addEventListener("submit", (event) => { window.submission = event }, {capture: true})"""
+_IS_SUBMITTED = """
+    return window.submission === undefined
+      || Boolean(window.submission?.defaultPrevented && !document.querySelector("form[aria-busy]"))
+"""
 
 
 class Browser:
@@ -83,26 +110,65 @@ class Browser:
         media = {"features": [{"name": "prefers-color-scheme", "value": colours}]}
         self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", media)
 
-    def press(self, label: str, awaited: str = ".form-result") -> None:
-        """Submit a form with the button that has a label, and wait for a part of the next page."""
-        url = self.driver.current_url if awaited == ".form-result" else ""
-        button = self.driver.find_element("xpath", f"//button[text()='{label}']")
-        button.send_keys("\n")
-        self.wait_until(lambda: self.driver.current_url != url and self.read(awaited))
+    def press(self, label: str, awaited: str = ".form-result", within: str = "body") -> None:
+        """Submit a form with the keyboard, and wait for its outcome.
 
-    def check_layout(self, name: str) -> None:
-        """Assert that the open page fits every viewport, and save screenshots if asked to."""
+        Args:
+            label: The text of the button. The first visible one is pressed.
+            awaited: A selector for the expected outcome, such as `.field-error`.
+            within: A selector for the part of the page that has the button.
+        """
+        buttons = self.find(within).find_elements(
+            "xpath", f'.//button[normalize-space()="{label}"]'
+        )
+        button = next((button for button in buttons if button.is_displayed()), None)
+        assert button is not None, f"no visible button {label!r} in:\n{self.read(within)}"
+        self.driver.execute_script(_WATCH_SUBMISSION)
+        button.send_keys("\n")
+        self.wait_until(lambda: self.driver.execute_script(_IS_SUBMITTED))
+        if awaited == ".form-result":
+            assert not self.read(f"{within} .field-error")
+        self.wait_until(lambda: self.read(awaited))
+
+    def list_layout_faults(self, width: int, colours: str = "light") -> list[str]:
+        """Return the covered and off-screen controls, and the clipped and overlapping texts."""
+        self.set_viewport(width, colours)
+        faults = self.driver.execute_script(_LAYOUT_FAULTS.read_text(), width)
+        return [f"at {width} px: {fault}" for fault in faults]
+
+    def _list_markup_faults(self) -> Iterator[str]:
+        markup = self.driver.execute_script(_MARKUP)
+        if markup["bytes"] > PAGE_LIMIT_BYTES:
+            yield f"the page has {markup['bytes']:,} bytes"
+        if markup["headings"] != 1:
+            yield f"the page has {markup['headings']} h1 elements"
+        yield from (f"the id {id} is repeated" for id, n in Counter(markup["ids"]).items() if n > 1)
+
+    def _list_accessibility_faults(self) -> list[str]:
+        if not self.driver.execute_script("return 'axe' in window"):
+            assert AXE.exists(), "axe-core is missing; run `make axe`"
+            self.driver.execute_cdp_cmd("Runtime.evaluate", {"expression": AXE.read_text()})
+        return list(self.driver.execute_script(_AXE_FAULTS))
+
+    def _save_screenshots(self, folder: Path, name: str) -> None:
         for width, colours in VIEWPORTS:
             self.set_viewport(width, colours)
-            page = self.driver.execute_script(
-                "const {scrollWidth: width, scrollHeight: height} = document.documentElement;"
-                "return {width, height}"
-            )
-            assert page["width"] <= width, name
-            if shots := os.environ.get("WEB_SHOTS"):
-                self.set_viewport(width, colours, page["height"])
-                self.driver.save_screenshot(str(Path(shots) / f"{name}-{width}-{colours}.png"))
-        self.set_viewport(1280, "light")
+            height = self.driver.execute_script("return document.documentElement.scrollHeight")
+            self.set_viewport(width, colours, height)
+            self.driver.save_screenshot(str(folder / f"{name}-{width}-{colours}.png"))
+
+    def check_layout(self, name: str) -> None:
+        """Assert that the open page is small, accessible and legible on a phone and a desktop.
+
+        If WEB_SHOTS names a directory, screenshots are saved in it first.
+        """
+        if shots := os.environ.get("WEB_SHOTS"):
+            self._save_screenshots(Path(shots), name)
+        faults = list(self._list_markup_faults())
+        for width, colours in _AUDITED_VIEWPORTS:
+            faults += self.list_layout_faults(width, colours)
+            faults += [f"at {width} px: {fault}" for fault in self._list_accessibility_faults()]
+        assert not faults, "\n".join([name, *faults])
 
 
 @contextmanager
