@@ -56,3 +56,14 @@ class RequestStore(Store):
             f" AND author IN ({make_placeholders(authors)})",
             *authors,
         )
+
+    def list_unread_ids(self, authors: Sequence[str], offset: int, limit: int) -> list[str]:
+        """Return some of the messages that `count_unread` counts, newest first."""
+        rows = self._db.read(
+            f"SELECT id FROM item WHERE {IN_INBOX_SQL} AND read_at IS NULL"
+            f" AND author IN ({make_placeholders(authors)}) ORDER BY +row_id DESC LIMIT ? OFFSET ?",
+            *authors,
+            limit,
+            offset,
+        )
+        return [str(row[0]) for row in rows]

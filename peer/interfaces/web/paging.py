@@ -6,6 +6,8 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 from urllib.parse import urlencode
 
+from markupsafe import escape
+
 from peer.interfaces.web.models import PageRequest
 from soma_protocol.errors import UsageError
 
@@ -80,6 +82,11 @@ def choose_weighted_paging(
         used += weight
     paging = choose_paging(request, len(starts), 1, parameter)
     return paging._replace(size=[*starts, len(weights)][1], total=len(weights), starts=starts)
+
+
+def measure_html(text: str) -> int:
+    """Return the number of bytes that a text takes in a page."""
+    return len(escape(text).encode(errors="replace"))
 
 
 def parse_number(text: str) -> int:
