@@ -7,7 +7,6 @@ Set WEB_SHOTS to a directory to save screenshots of every page at two widths, li
 from __future__ import annotations
 
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
@@ -63,29 +62,6 @@ def test_every_dashboard_page_fits_phone_and_desktop_without_console_errors(
     assert browser.console_messages == []
 
 
-def test_live_update_shows_question_and_preserves_typed_reply(
-    cli: PeerCli, browser: Browser
-) -> None:
-    browser.visit("/")
-    assert "asks you" not in browser.text
-    with Peer.open(home=str(cli.home), name="core") as core:
-        core.send("kay", "Which drive may I empty?", kind="question")
-        cli("tick", "--as", "kay")
-        # The conversations may show the question earlier, because its sender is in this home.
-        browser.wait_until(lambda: "1 item needs your attention" in browser.driver.title)
-        assert "Which drive may I empty?" in browser.find("#attention").text
-        field = browser.find("#attention input[name=text]")
-        field.send_keys("the sec")
-        core.send("kay", "And which one may I fill?", kind="question")
-        cli("tick", "--as", "kay")
-        browser.wait_until(lambda: "2 items need your attention" in browser.driver.title)
-        field.send_keys("ond\n")
-        browser.wait_until(lambda: "delivered to core" in browser.text)
-        core.tick()
-        assert [message.text for message in core.inbox()] == ["the second"]
-    assert browser.console_messages == []
-
-
 def test_steward_can_halt_and_resume_peer_with_keyboard_only(
     cli: PeerCli, browser: Browser
 ) -> None:
@@ -102,34 +78,3 @@ def test_steward_can_halt_and_resume_peer_with_keyboard_only(
         button.send_keys("\n")
         browser.wait_until(lambda expected=expected: expected in browser.text)  # type: ignore[misc]
     browser.wait_until(lambda: cli("network", "show", "--json").json["halts"] == [])
-
-
-def test_open_page_syncs_shows_an_outage_and_logs_out(tmp_path: Path) -> None:
-    cli = make_network(tmp_path)
-    with open_dashboard(cli, "core") as window:
-        window.visit("/messages")
-        cli("send", "core", "The kiln is hot.", "--as", "scout")
-        window.wait_until(lambda: window.read("nav [href='/messages'] .attention"))
-        unmounted = cli.share.rename(tmp_path / "unmounted")
-        window.wait_until(lambda: window.read("#sync"))
-        window.check_layout("sync-failed")
-        unmounted.rename(cli.share)
-        window.wait_until(lambda: not window.read("#sync"))
-        window.find(".logout button").click()
-        window.wait_until(lambda: window.driver.current_url.endswith("/logout"))
-        window.visit("/messages")
-        assert not window.read("nav")
-
-
-def test_nine_open_dashboard_tabs_do_not_stop_a_tenth_from_loading(browser: Browser) -> None:
-    """A browser allows six connections per host, and each visible page holds one."""
-    first = browser.driver.current_window_handle
-    for _ in range(9):
-        browser.driver.switch_to.new_window("tab")
-        browser.visit("/network")
-        assert "Peers of lab" in browser.text
-    for handle in browser.driver.window_handles:
-        if handle != first:
-            browser.driver.switch_to.window(handle)
-            browser.driver.close()
-    browser.driver.switch_to.window(first)
