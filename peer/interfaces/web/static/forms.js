@@ -9,9 +9,9 @@ const NO_REPLY = "The dashboard has not answered. If it has stopped, run “peer
 const getDraftKey = (field) => `draft:${location.pathname}#${field.id}`;
 let errorCount = 0;
 
-// The server runs a form once for each id, so only an unchanged retry may keep the id.
+// The server runs a form once for each id and input, so only a retry may keep the id.
 function renewId(form) {
-  const field = form && find("[name=form]", form);
+  const field = find("[name=form]", form);
   if (field) field.value = crypto.getRandomValues(new BigUint64Array(2)).join("");
 }
 
@@ -107,7 +107,6 @@ function limitSelection() {
 document.addEventListener("morphed", limitSelection);
 
 document.addEventListener("input", ({ target: field }) => {
-  renewId(field.form);
   saveDraft(field);
   limitSelection();
 });

@@ -36,7 +36,7 @@ def cli(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
 
 @pytest.fixture(scope="module")
 def browser(cli: PeerCli) -> Iterator[Browser]:
-    """Serve in this process and without ticks, so that a test controls the clock and the changes."""
+    """Serve in this process and without ticks, so that a test controls the clock and the data."""
     folder, identity = Locator(home=str(cli.home), name="core", environment={}).identity()
     with pytest.MonkeyPatch.context() as patch, socket.create_server(("127.0.0.1", 0)) as listener:
         patch.setattr(DashboardSync, "poll", lambda *_: "")
