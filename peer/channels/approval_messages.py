@@ -14,6 +14,7 @@ import json
 import re
 from collections.abc import Mapping
 from datetime import datetime
+from urllib.parse import quote
 
 from peer.channels.bots.base import Button, OutgoingMessage
 from peer.channels.bots.markup import Span, StyledText, join_texts
@@ -26,11 +27,17 @@ from peer.trust.approvals.presentation import (
     ShownField,
     describe_origin,
     escape_line,
-    escape_name,
     escape_text,
-    list_shown_fields,
 )
+from peer.trust.approvals.slips import find_slips
 from peer.trust.approvals.store import Approval
+from peer.trust.approvals.wording import (
+    describe_target,
+    find_path_index,
+    label_field,
+    list_call_fields,
+    split_path,
+)
 from soma_protocol import canonical
 from soma_protocol.messages import UserDecision
 from soma_protocol.records import replace
@@ -70,11 +77,21 @@ def apply_corrections(approval: Approval, corrections: Mapping[str, str]) -> App
     values = convert_corrections(approval.fields, corrections)
     if not values:
         return approval
-    notes = [f"you have corrected {', '.join(map(escape_name, values))}"]
-    if any(name.startswith("path.") for name in values):
-        notes.append("the line above the fields has the path from before your correction")
+    text, summary = approval.text, approval.summary
+    notes = [f"you have corrected {', '.join(label_field(text, name) for name in values)}"]
+    slips = find_slips(approval.fields, corrections)
+    notes += [f"check {label_field(text, name)}: {slip}" for name, slip in slips.items()]
     notes += [f"before your correction: {note}" for note in approval.notes]
-    return replace(approval, fields=approval.fields | values, notes=tuple(notes))
+    if segments := split_path(text):
+        moved = {find_path_index(text, name): value for name, value in values.items()}
+        path = "/".join(
+            quote(moved[index], safe="") if index in moved else segment
+            for index, segment in enumerate(segments)
+        )
+        text = text.replace("/".join(segments), path, 1)
+        summary = summary.replace(describe_target(approval.text), describe_target(text), 1)
+    fields = approval.fields | values
+    return replace(approval, summary=summary, text=text, fields=fields, notes=tuple(notes))
 
 
 def describe_approval(approval: Approval) -> StyledText:
@@ -84,7 +101,7 @@ def describe_approval(approval: Approval) -> StyledText:
         lines += [origin, *_quote(approval.request_title)]
     if approval.purpose:
         lines += ["the agent's own reason:", *_quote(approval.purpose)]
-    fields = list_shown_fields(approval.fields)
+    fields = list_call_fields(approval)
     long_fields = [_format_field(field) for field in fields if not field.is_short]
     return join_texts(
         [StyledText("\n".join(lines)), _format_overview(approval), *long_fields], "\n"
@@ -99,7 +116,7 @@ def _format_overview(approval: Approval) -> StyledText:
     """Return an approval's text, its short fields and its notes."""
     escape = escape_line if approval.fields else sanitize_text  # A diff keeps its indentation.
     rows = [f"| {escape(row)}" for row in approval.text.rstrip("\n").split("\n")]
-    fields = [_format_field(each) for each in list_shown_fields(approval.fields) if each.is_short]
+    fields = [_format_field(each) for each in list_call_fields(approval) if each.is_short]
     notes = [StyledText(f"! {escape_line(note)}") for note in approval.notes]
     return join_texts([StyledText("\n".join(rows)), *fields, *notes], "\n")
 
@@ -112,14 +129,14 @@ def _format_field(field: ShownField) -> StyledText:
 
 
 def _list_long_labels(approval: Approval) -> str:
-    fields = list_shown_fields(approval.fields)
+    fields = list_call_fields(approval)
     return ", ".join(truncate(each.label, _MAX_LABEL_CHARS) for each in fields if not each.is_short)
 
 
 def format_body(approval: Approval) -> StyledText:
     """Return all of an approval. If long values fill a screen, the short ones follow again."""
     body = describe_approval(approval)
-    fields = list_shown_fields(approval.fields)
+    fields = list_call_fields(approval)
     lines = [line for field in fields if not field.is_short for line in (field.label, *field.lines)]
     if sum(len(line) // _SCREEN_COLUMNS + 1 for line in lines) <= _SCREEN_ROWS:
         return body

@@ -12,8 +12,9 @@ from peer.agents.connections.rules import preview_rule
 from peer.agents.connections.store import CALL
 from peer.home.text import truncate
 from peer.trust.approvals.fields import check_maximum, convert_corrections, format_value, is_number
-from peer.trust.approvals.presentation import escape_line, escape_name, escape_value
+from peer.trust.approvals.presentation import escape_line, escape_value
 from peer.trust.approvals.store import Approval, DecisionOptions
+from peer.trust.approvals.wording import label_field
 from soma_protocol.errors import UsageError
 from soma_protocol.records import NamedTuple
 
@@ -65,6 +66,10 @@ class RuleDraft(NamedTuple):
             check_maximum(name, self.fields[name], term)
         return self._replace(terms={**self.terms, name: term})
 
+    def format_label(self, name: str) -> str:
+        """Return the start of a field's label."""
+        return truncate(label_field(self.approval.text, name), _PREVIEW_CHARS)
+
     def preview_value(self, name: str) -> str:
         """Return the start of a field's escaped value."""
         return truncate(" ".join(escape_value(self.fields[name])), _PREVIEW_CHARS)
@@ -75,11 +80,6 @@ class RuleDraft(NamedTuple):
         if approval.details.get("kind", approval.kind) != CALL:
             return escape_line(f"From now on, you approve {approval.details['lasting']}.")
         return escape_line(f"From now on, {preview_rule(approval, self.options)}.")
-
-
-def format_label(name: str) -> str:
-    """Return the start of a field's escaped name."""
-    return truncate(escape_name(name), _PREVIEW_CHARS)
 
 
 def list_typed_choices(draft: RuleDraft, name: str) -> str:

@@ -13,8 +13,10 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from peer.agents.connections.failures import is_open_failure
+from peer.agents.connections.fields import read_body_fields
 from peer.agents.connections.permissions import format_target
 from peer.agents.connections.store import THE_OWNER, CallStore, StoredCall
+from peer.agents.connections.transport import Call
 from peer.agents.journal.mail import MailJournal
 from peer.agents.journal.replay import find_calling_turn
 from peer.agents.turns.causes import list_replies
@@ -28,6 +30,7 @@ from peer.home.storage.database import Store
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import JsonModel, format_timestamp, one_line
 from peer.home.turn_journal import SendAction
+from peer.trust.approvals.wording import summarize_fields
 from peer.trust.policy import Action, build_classifier, is_allowed
 from soma_protocol import canonical, limits, wire
 from soma_protocol.messages import (
@@ -281,15 +284,27 @@ def describe_call(agent: LocalPeer, call: StoredCall) -> ReportedCall:
     if call.decided_by != THE_OWNER:
         decision = call.decision.removeprefix(f"{call.outcome} ")
         remark = ", ".join(filter(None, [remark, decision]))
-    arguments = " ".join([*(text for _, text in call.call.list_uploads()), call.data])
     return ReportedCall(
         id=call.id,
         connection=call.connection,
         call=one_line(mask(format_target(call.call)), _TEXT_CHARS),
         outcome=call.outcome,
         remark=remark or None,
-        arguments=one_line(mask(arguments)[: 10 * _TEXT_CHARS], _TEXT_CHARS) or None,
+        arguments=one_line(_summarize_body(call.call, mask), _TEXT_CHARS) or None,
     )
+
+
+def _summarize_body(call: Call, mask: Callable[[str], str]) -> str:
+    """Mask both before and after decoding, and before any value is cut."""
+
+    def hide(value: object) -> object:
+        if isinstance(value, list):
+            return list(map(hide, value))
+        return mask(value) if isinstance(value, str) else value
+
+    fields = read_body_fields(call._replace(data=mask(call.data), uploads=mask(call.uploads)))
+    listed = {name: hide(value) for name, value in fields.items()}
+    return mask(summarize_fields(listed, _TEXT_CHARS))
 
 
 @record

@@ -28,7 +28,12 @@ from peer.agents.connections.mail.holds import (
 )
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.paths import normalize_call
-from peer.agents.connections.permissions import CALLS_PER_DAY, find_connection, list_open_fields
+from peer.agents.connections.permissions import (
+    CALLS_PER_DAY,
+    find_connection,
+    format_target,
+    list_open_fields,
+)
 from peer.agents.connections.results import require_connection
 from peer.agents.connections.states import (
     HELD_BY_SERVICE,
@@ -65,6 +70,7 @@ from peer.trust.approvals.kinds import (
     require_approval,
 )
 from peer.trust.approvals.store import NO_OPTIONS, Approval, ApprovalStore, DecisionOptions
+from peer.trust.approvals.wording import describe_target
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
 from peer.trust.holders import select_bound_names
@@ -344,14 +350,9 @@ def _build_approval(
     fields: Sequence[Field] | None,
 ) -> Approval:
     subject, text, content = describe_content(agent.name, call)
-    summary = f"{agent.name} wants to change something in {call.connection}"
-    if connection and connection.imap and call.method in SENDING_TOOLS:
-        sender = choose_sender(
-            agent, connection, json.loads(call.data), find_request_id(agent, call)
-        )
-        summary = f"{agent.name} wants to send a mail from {sender}"
+    summary = f"{agent.name} wants to {_describe_effect(agent, connection, call)}"
     if call.is_in_doubt:
-        summary = f"{agent.name} may have sent this to {call.connection}, and asks to send it AGAIN"
+        summary += " AGAIN, although the first attempt may have taken effect"
     offers_rule = fields is not None and not call.reason and "*" not in call.method
     offers_rule &= all(field.source != "text" for field in fields or ())
     scope = f"such calls, {CALLS_PER_DAY} times a day"
@@ -372,6 +373,19 @@ def _build_approval(
         fields=dump_values(fields),
         is_correctable=bool(fields) and not call.is_in_doubt,
     )
+
+
+def _describe_effect(agent: LocalPeer, connection: Connection | None, call: StoredCall) -> str:
+    """Return a verb phrase for a call. It quotes no value, because notifications have it."""
+    if connection and connection.imap and call.method in SENDING_TOOLS:
+        arguments = json.loads(call.data)
+        sender = choose_sender(agent, connection, arguments, find_request_id(agent, call))
+        return f"send a {'reply' if call.method == 'reply' else 'mail'} from {sender}"
+    if connection and connection.imap and call.method == "move":
+        return f"move a mail to another folder in {call.connection}"
+    if call.method == "PUT" and call.data.startswith("BEGIN:VCALENDAR"):
+        return f"save a calendar entry in {call.connection}"
+    return f"{describe_target(format_target(call.call))} in {call.connection}"
 
 
 def _list_notes(
@@ -443,7 +457,7 @@ class CallApprovals(ApprovalKind):
             approve = approval.state == "approved"
             if current.state == "approved":
                 if not approve:
-                    _revoke_unused_approval(agent, call)
+                    revoke_repeat(agent, call)
                 return approval
             connection = require_connection(agent, call.connection)
             corrected = call.call
@@ -453,7 +467,9 @@ class CallApprovals(ApprovalKind):
                 changed = _build_approval(
                     self.peer, agent, connection, call._replace(**corrected._asdict()), shown
                 )
-                approval = replace(approval, text=changed.text, fields=changed.fields)
+                approval = replace(
+                    approval, summary=changed.summary, text=changed.text, fields=changed.fields
+                )
                 if names := _name_corrected_fields(connection, call.call, corrected):
                     self.warnings.append(f"corrected: {names}")
             commit = partial(
@@ -505,7 +521,8 @@ def _describe_unused_approval(host: LocalPeer, agent: LocalPeer, call: StoredCal
     )
 
 
-def _revoke_unused_approval(agent: LocalPeer, call: StoredCall) -> None:
+def revoke_repeat(agent: LocalPeer, call: StoredCall) -> None:
+    """Let the repeat of an approved call that has failed need a new approval."""
     with agent.home.transaction():
         if agent.home[CallStore].find(call.id) != call:
             raise UsageError(f"{agent.name} has just repeated this call", "see `peer inbox`")

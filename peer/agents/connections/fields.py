@@ -318,6 +318,17 @@ def _dump_value(value: Any) -> Any:
     return json.loads(value)
 
 
+def read_body_fields(call: Call) -> Row:
+    """Return the values of a past call's body and files. Its connection may be gone."""
+    connection = Connection(name=call.connection, url=call.path)
+    try:
+        fields = _parse_body(call.data, get_content_type(connection, call)) + _parse_uploads(call)
+    except UsageError, ValueError:
+        return {BODY: call.data}
+    values = dump_values(fields)
+    return values if len(values) == len(fields) else {BODY: call.data}
+
+
 def parse_readable_fields(connection: Connection, call: Call) -> list[Field]:
     """Return the result of `parse_fields`, or raise `UsageError` if an approval cannot show it.
 

@@ -30,6 +30,7 @@ from peer.home.text import format_count, one_line
 from peer.trust.approvals.fields import convert_corrections, read_maxima
 from peer.trust.approvals.kinds import RULE_KIND, build_approval, format_id
 from peer.trust.approvals.store import Approval, DecisionOptions
+from peer.trust.approvals.wording import describe_target
 from soma_protocol import DAY_MS
 from soma_protocol.records import replace
 
@@ -165,7 +166,10 @@ def build_rule_approval(
 ) -> Approval:
     """Return the entry for a rule in the list of approvals, without its use."""
     subject = f"{agent.name}/{connection.name}/{hash_rule(rule)}"
-    summary = f"{agent.name} may change something in {connection.name} without asking"
+    target = describe_target(rule if isinstance(rule, str) else rule.call)
+    if isinstance(rule, str) and rule.startswith("*"):
+        target = "make any call that matches this"
+    summary = f"{agent.name} may {target} in {connection.name} without asking"
     approval = build_approval(
         host, RULE_KIND, subject, summary, describe_rule(rule), agent=agent.name
     )

@@ -16,6 +16,7 @@ from peer.agents.definition.config import Condition, Connection, Rule, dump_rule
 from peer.home.agent_facts import RULE_BINDING
 from peer.home.config.toml_format import format_key, format_toml
 from peer.home.text import format_count, truncate
+from peer.trust.approvals.wording import find_path_index, label_field
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 
@@ -98,22 +99,24 @@ def describe_rule(rule: str | Rule) -> str:
     start = f"{rule.call}, {count if rule.per_day else 'any number of times'}"
     if rule.fields is None:
         return f"{start}, with any values"
-    phrases = [_describe_field(condition, rule.per_day) for condition in rule.fields]
+    phrases = [_describe_field(condition, rule) for condition in rule.fields]
     if not phrases:
         return f"{start}, with no field"
     return f"{start}, if {'; '.join(phrases)}; and it has no other field"
 
 
-def _describe_field(condition: Condition, per_day: int) -> str:
+def _describe_field(condition: Condition, rule: Rule) -> str:
     name = f"`{format_toml(truncate(condition.name, _VALUE_CHARS))[1:-1]}`"
+    if find_path_index(rule.call, condition.name) is not None:
+        name = label_field(rule.call, condition.name)
     if condition.allows_any_value:
         return f"{name} is anything or left out"
     if condition.equals in ("", ()) and condition.is_optional:
         return f"{name} is empty or left out"
     phrase = f"{name} is {describe_condition(condition)}"
     totals = [Decimal(condition.sum_per_day)] if condition.sum_per_day else []
-    if condition.max and per_day:
-        totals.append(EXACT.multiply(Decimal(condition.max), per_day))
+    if condition.max and rule.per_day:
+        totals.append(EXACT.multiply(Decimal(condition.max), rule.per_day))
     if totals:
         phrase += f" (in total at most {min(totals):f} a day)"
     if condition.source == "query":

@@ -11,9 +11,10 @@ from contextlib import ExitStack
 from typing import NamedTuple
 
 from peer.agents.board_rows import clamp_time, parse_time
+from peer.agents.connections.fields import read_body_fields
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.mail.threads import describe_author
-from peer.agents.connections.states import compute_approval_id
+from peer.agents.connections.states import MAX_JOURNAL_CHARS, compute_approval_id
 from peer.agents.connections.store import CALL, THE_OWNER, CallStore, StoredCall
 from peer.agents.journal.store import (
     CANCELLATION,
@@ -38,7 +39,8 @@ from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.message import Message
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.text import format_count, format_minute, format_timestamp
+from peer.home.text import format_count, format_minute, format_timestamp, truncate
+from peer.trust.approvals.presentation import format_fields, list_shown_fields
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import list_own_machines
 from soma_protocol import canonical, limits
@@ -343,13 +345,14 @@ def _describe_call(
     subject = call.subject
     wait = agent.home[TurnStore].find_cause(CALL, subject)
     end_ms = next((clamp_time(turn.started_at) for turn in turns if subject in turn.causes), None)
-    title, _, data = str(entry.text).partition("\n")
+    fields = read_body_fields(call.call)
+    rows, _ = format_fields(list_shown_fields(fields))
     return Span(
         kind=CALL,
         id=str(call.id),
         actor=agent.name,
-        title=title,
-        text=data,
+        title=str(entry.text).partition("\n")[0],
+        text=truncate("\n".join([*call.headers.splitlines(), *rows]), MAX_JOURNAL_CHARS),
         result=str(entry.result or ""),
         state="failed" if call.is_error else state,
         remarks=tuple(filter(None, (approval, remark))),

@@ -19,6 +19,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from typing import IO, NamedTuple
 
+from peer.agents.connections.actions import describe_call
+from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.paths import find_folder_problem
 from peer.agents.journal.descriptions import JournalAction, describe_actions
@@ -322,7 +324,12 @@ def _list_actions(agent: LocalPeer, turn: TurnRecord) -> list[JournalAction]:
         if turn.id in (entry.turn_id, entry.last_turn_id)
         if entry.kind not in (CANCELLATION, "tool_call")
     )
-    return list(describe_actions(agent, entries))
+    calls = {}
+    for call in agent.home[CallStore].list_in_journal(turn.journal_id):
+        reported = describe_call(agent, call)
+        text = f"{reported.call} on {call.connection} {reported.arguments or ''}"
+        calls[call.entry_id] = {"text": text.rstrip()}
+    return list(describe_actions(agent, entries, calls))
 
 
 def _merge_snapshots(

@@ -34,10 +34,12 @@ from peer.trust.approvals.admissions import is_in_roster
 from peer.trust.approvals.decisions import apply_decision, lock_decisions
 from peer.trust.approvals.kinds import (
     ADMISSION_KIND,
+    DECIDED,
     REMOTE_KIND,
     REPORT_KIND,
     RULE_KIND,
     TEAM_KIND,
+    UNUSED_KIND,
     ApprovalKind,
     format_id,
     has_rule_kind,
@@ -80,7 +82,6 @@ _ALREADY_CLOSED = (
     "this may be a duplicate of a decision that did take effect"
 )
 _MAX_LINE_CHARS = 14_000  # The sentence of a rule must fit into one item.
-_DECIDED = "decided"  # The state of a copy whose decision is on its way.
 _IN_EFFECT = "in effect"  # The stored state of a rule's copy, which is listed as `approved`.
 _DETAILS = (
     "agent",
@@ -108,7 +109,7 @@ class RemoteApprovals(ApprovalKind):
             if is_team and store.select(kind=TEAM_KIND, id=copy.id):
                 continue
             notes, obstacle = copy.details["notes"], ""
-            if copy.state == _DECIDED:
+            if copy.state == DECIDED:
                 notes = [copy.details["decision"]]
             elif copy.details["is_cut"]:
                 command = "peer approve --all" if has_rule_kind(copy) else "peer approve"
@@ -130,7 +131,7 @@ class RemoteApprovals(ApprovalKind):
         """Prefer the copy that is furthest along, and then one whose host can apply a decision."""
         host = self.peer.home.neighbours.all().get(copy.details["host"])
         is_alive = host is not None and host.state == "alive"
-        return ("open", _DECIDED, _IN_EFFECT).index(copy.state), is_alive
+        return ("open", DECIDED, _IN_EFFECT).index(copy.state), is_alive
 
     def _is_current(self, copy: Approval) -> bool:
         host, kind, agent = (copy.details[name] for name in ("host", "kind", "agent"))
@@ -246,10 +247,10 @@ def _send_decision(
                 continue
             if person and person not in copy.details["approvers"]:
                 raise _make_absence_error(decision)
-            if copy.state == _DECIDED:
+            if copy.state == DECIDED:
                 raise _DecidedError(f"{format_id(copy)} is already decided")
             note = _describe_transit(copy, host, decision, person)
-            store.save(replace(copy, state=_DECIDED, details=copy.details | {"decision": note}))
+            store.save(replace(copy, state=DECIDED, details=copy.details | {"decision": note}))
         peer.home.state.put(state_keys.DECISION_SENT_AT[host], peer.clock.wall_ms())
         in_transaction()
 
@@ -666,6 +667,7 @@ def _find_subject(
     candidates = _list_shared_approvals(peer)
     if not decision.is_approved:
         candidates += load_kind(peer, RULE_KIND).list_approvals()
+        candidates += load_kind(peer, UNUSED_KIND).list_in_effect()
         revocable = (each for each in _list_in_effect(peer) if each.state == "approved")
         candidates += (replace(each, fields={}) for each in revocable)
     approval = next((each for each in candidates if _is_about(decision, each)), None)

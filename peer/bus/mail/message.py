@@ -28,7 +28,7 @@ class MessageAction(TypedRow):
         outcome: `done`, `refused` (by the service, or it could not be sent), `unknown`, `held`
             (for approval) or `denied` (by the owner, or it was withdrawn).
         remark: A detail of the outcome, such as `HTTP 422` or `withdrawn`.
-        arguments: The start of the body. Only the owner gets it.
+        arguments: The first fields of the body, as `name: value`. Only the owner gets them.
         agent: The agent that made the call, if that is not the sender.
         claimed_by: Another user's agent, if only the word of its machine supports the report.
     """

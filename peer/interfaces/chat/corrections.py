@@ -25,8 +25,9 @@ from peer.home.text import truncate
 from peer.interfaces.chat import approvals, rules
 from peer.trust.approvals.fields import MAX_CORRECTION_BYTES, check_options, format_value
 from peer.trust.approvals.kinds import REMOTE_KIND, format_id, load_kind
-from peer.trust.approvals.presentation import escape_name, format_editable, parse_edit
+from peer.trust.approvals.presentation import format_editable, parse_edit
 from peer.trust.approvals.store import Approval, DecisionOptions
+from peer.trust.approvals.wording import label_field
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 _FIELDS_PER_PAGE = MAX_BUTTONS - 2
@@ -47,7 +48,7 @@ def ask_for_field(chat: Chat, approval: Approval, page: int, outcome: Outcome) -
     indexes = sorted(range(len(names)), key=lambda index: names[index].startswith("path."))
     start = page * _FIELDS_PER_PAGE
     buttons = [
-        Button(_label_field(names, index), encode_step("field", approval, corrections, index))
+        Button(_label_button(approval, index), encode_step("field", approval, corrections, index))
         for index in indexes[start : start + _FIELDS_PER_PAGE]
     ]
     if len(names) > _FIELDS_PER_PAGE:
@@ -61,8 +62,8 @@ def ask_for_field(chat: Chat, approval: Approval, page: int, outcome: Outcome) -
     outcome.commit(OutgoingMessage("", buttons=buttons, header=header), prompts=prompts)
 
 
-def _label_field(names: list[str], index: int) -> str:
-    label = escape_name(names[index])
+def _label_button(approval: Approval, index: int) -> str:
+    label = label_field(approval.text, [*approval.fields][index])
     return label if len(label) <= _MAX_LABEL_CHARS else f"{index + 1}. …{label[-_MAX_LABEL_CHARS:]}"
 
 
@@ -71,7 +72,7 @@ def ask_for_text(
 ) -> None:
     """Send the prompt for a field, with its present text or else the error of the last attempt."""
     corrections = approvals.load_corrections(chat, approval)
-    label = truncate(escape_name(name), _MAX_LABEL_CHARS)
+    label = truncate(label_field(approval.text, name), _MAX_LABEL_CHARS)
     header = f"{format_dialog_tag(approval, name)} Send the new value of the field {label}."
     buttons = [Button("Go back", encode_step("show", approval, corrections))]
     text = _get_text(approval, corrections, name)

@@ -25,7 +25,7 @@ from peer.channels.formatting import format_reply
 from peer.channels.progress import Chat, Outcome
 from peer.home.text import one_line
 from peer.interfaces.chat import approvals
-from peer.interfaces.rule_terms import ANY, EXACT, RuleDraft, format_label
+from peer.interfaces.rule_terms import ANY, EXACT, RuleDraft
 from peer.trust.approvals.decisions import list_rules
 from peer.trust.approvals.fields import format_value, is_number
 from peer.trust.approvals.kinds import format_id
@@ -121,9 +121,9 @@ def _format_question(draft: RuleDraft, name: str) -> str:
     lines.append(f"| {title}")
     for answered, term in draft.terms.items():
         phrases = {EXACT: f"exactly {draft.preview_value(answered)}", ANY: "anything"}
-        lines.append(f"{format_label(answered)}: {phrases.get(term, f'up to {term}')}")
-    value = draft.preview_value(name)
-    lines += ["", f"What may the field {format_label(name)} be in later calls? It is now {value}"]
+        lines.append(f"{draft.format_label(answered)}: {phrases.get(term, f'up to {term}')}")
+    label, value = draft.format_label(name), draft.preview_value(name)
+    lines += ["", f"What may the field {label} be in later calls? It is now {value}"]
     if is_number(draft.fields[name]):
         lines.append("For another limit, send the number. That does not change this call.")
     return "\n".join(lines)

@@ -13,7 +13,6 @@ from peer.home.text import truncate
 from peer.interfaces.formatting import output
 from peer.interfaces.rule_terms import (
     RuleDraft,
-    format_label,
     list_typed_choices,
     read_typed_answer,
 )
@@ -134,7 +133,9 @@ def ask_rule_terms(approval: Approval, corrections: Mapping[str, str]) -> Decisi
     output.print_note(f"Which values may later calls like {approval.id} have without asking you?")
     draft = RuleDraft(approval, corrections)
     while (name := draft.next_name) is not None:
-        click.echo(f"{output.MARGIN}{format_label(name)}: {draft.preview_value(name)}", err=True)
+        click.echo(
+            f"{output.MARGIN}{draft.format_label(name)}: {draft.preview_value(name)}", err=True
+        )
         text = click.prompt(f"    {list_typed_choices(draft, name)}", err=True)
         try:
             draft = read_typed_answer(draft, name, text)

@@ -14,6 +14,7 @@ from peer.trust.approvals.presentation import (
     format_fields,
 )
 from peer.trust.approvals.store import Approval
+from peer.trust.approvals.wording import list_call_fields
 
 DEFAULT_COLUMNS = 80
 MAX_VALUE_ROWS = 32  # All long values of an approval share these, unless it is shown in full.
@@ -35,7 +36,8 @@ def format_call_rows(approval: Approval, columns: int, *, is_full: bool) -> tupl
     margin = VALUE_MARGIN if approval.fields else ""
     target = [first_row, *(margin + row for row in other_rows)]
     shown_target = target if is_full else fold_rows(target, MAX_TARGET_ROWS)
-    rows, is_folded = format_fields(approval.fields, wrap, None if is_full else MAX_VALUE_ROWS)
+    fields = list_call_fields(approval)
+    rows, is_folded = format_fields(fields, wrap, None if is_full else MAX_VALUE_ROWS)
     return [*shown_target, *rows], is_folded or shown_target != target
 
 

@@ -40,7 +40,6 @@ from peer.interfaces.request_commands import (
 )
 from peer.interfaces.rule_terms import (
     RuleDraft,
-    format_label,
     list_typed_choices,
     read_typed_answer,
 )
@@ -520,7 +519,7 @@ class _TerminalView:
             self._notify(f"{draft.describe()} Type y to approve and add this rule, or n.")
             return
         self._notify(
-            f"{format_label(name)} is {draft.preview_value(name)}. In later calls, allow "
+            f"{draft.format_label(name)} is {draft.preview_value(name)}. In later calls, allow "
             f"{list_typed_choices(draft, name)}? Or type n to stop."
         )
 

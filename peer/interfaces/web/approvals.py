@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from peer.channels.approval_messages import apply_corrections
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.rule_terms import ANY, EXACT, RuleDraft, format_label
+from peer.interfaces.rule_terms import ANY, EXACT, RuleDraft
 from peer.interfaces.views.approvals import describe_next_step
 from peer.interfaces.web import stewards
 from peer.interfaces.web.models import Form, FormResult, Page, choose_next_path
@@ -172,7 +172,7 @@ def build_rule_page(peer: Peer, form: Form, id: str) -> Page:
         "corrections": json.dumps(draft.corrections),
         "questions": [
             _Question(
-                numbers[name], format_label(name), draft.preview_value(name), is_number(value)
+                numbers[name], draft.format_label(name), draft.preview_value(name), is_number(value)
             )
             for name, value in draft.fields.items()
         ],
@@ -207,7 +207,7 @@ def _read_terms(draft: RuleDraft, form: Form) -> RuleDraft:
             term = form.get(f"limit-{numbers[name]}", "").strip()
             check_maximum(name, value, term)
         elif term not in (EXACT, ANY):
-            raise UsageError(f"{format_label(name)} has no answer", "choose one for each field")
+            raise UsageError(f"{draft.format_label(name)} has no answer", "choose one")
         draft = draft.answer(name, term)
     return draft
 

@@ -12,6 +12,7 @@ from peer.home.text import one_line
 from peer.trust.approvals.fields import check_options
 from peer.trust.approvals.kinds import (
     APPROVAL_KINDS,
+    DECIDED,
     REMOTE_KIND,
     RULE_KIND,
     format_id,
@@ -59,6 +60,14 @@ def list_pending(peer: LocalPeer) -> list[Approval]:
     return [each for each in _restrict_to_caller(peer, [*pending.values()]) if each.state == "open"]
 
 
+def list_in_transit(peer: LocalPeer) -> list[Approval]:
+    """Return the approvals of other machines that have yet to receive this one's decision."""
+    if not peer.home[ApprovalStore].select(kind=REMOTE_KIND, state=DECIDED):
+        return []
+    copies = load_kind(peer, REMOTE_KIND).list_approvals()
+    return list(_restrict_to_caller(peer, [copy for copy in copies if copy.state == DECIDED]))
+
+
 def _restrict_to_caller(peer: LocalPeer, approvals: list[Approval]) -> Iterator[Approval]:
     """Show an agent only the content of its peer's own items. Others may have written the rest."""
     is_agent = peer.caller.is_agent or get_agent_name(peer.caller)
@@ -67,6 +76,9 @@ def _restrict_to_caller(peer: LocalPeer, approvals: list[Approval]) -> Iterator[
             yield approval
         elif not is_hidden_from_caller(peer, approval.sender):
             hidden = replace(approval, subject="", text=_WITHHELD, notes=(), details={}, reason="")
+            if approval.details.get("kind", approval.kind) in ("call", RULE_KIND):
+                noun = "rule" if has_rule_kind(approval) else "call"
+                hidden = replace(hidden, summary=f"a {noun} of {approval.agent}")
             yield replace(hidden, fields={}, purpose="", request_title="")
 
 

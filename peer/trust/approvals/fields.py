@@ -46,13 +46,13 @@ def convert_value(name: str, old: Any, text: str) -> Any:
         return text
     with suppress(ValueError, RecursionError):
         value = json.loads(text)
-        if _is_field_value(value) and (old is None or _name_type(value) == _name_type(old)):
+        if _is_field_value(value) and (old is None or _has_type_of(old, value)):
             return value
     if old is None:
         return text
     raise UsageError(
         f"{one_line(name, _NAME_CHARS)} must remain {_name_type(old)}",
-        f"use the form {one_line(format_value(old), _NAME_CHARS)}",
+        f"write it like {one_line(format_value(old), _NAME_CHARS)}",
     )
 
 
@@ -64,13 +64,20 @@ def _is_field_value(value: Any) -> bool:
     )
 
 
+def _has_type_of(old: Any, value: Any) -> bool:
+    if isinstance(old, list) and isinstance(value, list):
+        return not old or {*map(_name_type, value)} <= {*map(_name_type, old)}
+    return value is not None and _name_type(value) == _name_type(old)
+
+
 def _name_type(value: Any) -> str:
     if isinstance(value, bool):
         return "true or false"
     if isinstance(value, int | float):
         return "a number"
     if isinstance(value, list):
-        return "a list"
+        types = " or ".join(sorted({*map(_name_type, value)}))
+        return f"a list in which each entry is {types}" if value else "a list"
     return "an empty object" if isinstance(value, dict) else "text"
 
 

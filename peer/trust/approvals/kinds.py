@@ -106,6 +106,8 @@ RULE_KIND = "rule"  # A rule of an agent. It is never open, and denying it revok
 ADMISSION_KIND = "admission"  # A new agent on a machine without the steward's key.
 TEAM_KIND = "team"  # All the acceptances that the definitions of the user's agents imply.
 REPORT_KIND = "report"  # A host's part of those definitions. It only travels, and is never listed.
+UNUSED_KIND = "unused"  # An approved call that has not been made. Denying it revokes the approval.
+DECIDED = "decided"  # The state of another machine's approval while a decision is on its way there.
 _CORE_KINDS = {
     REMOTE_KIND: "peer.bus.mail.approvals:RemoteApprovals",
     ADMISSION_KIND: "peer.agents.admission:AdmissionApprovals",
@@ -117,6 +119,7 @@ _CORE_KINDS = {
     "routine": "peer.agents.routines.approvals:RoutineApprovals",
     "sender": "peer.agents.turns.senders:SenderApprovals",
     TEAM_KIND: "peer.agents.turns.senders:TeamApprovals",
+    UNUSED_KIND: "peer.agents.connections.rule_approvals:UnusedApprovals",
 }
 
 

@@ -120,26 +120,28 @@ def escape_value(value: Any) -> list[str]:
     return escape_text(text)
 
 
-def list_shown_fields(fields: Mapping[str, Any]) -> list[ShownField]:
+def list_shown_fields(
+    fields: Mapping[str, Any], label: Callable[[str], str] = escape_name
+) -> list[ShownField]:
     """Return the short fields in their order, and then the others from the shortest value up."""
-    shown = [ShownField(name, escape_name(name), escape_value(fields[name])) for name in fields]
+    shown = [ShownField(name, label(name), escape_value(fields[name])) for name in fields]
     return sorted(shown, key=lambda field: 0 if field.is_short else len("\n".join(field.lines)))
 
 
 def format_fields(
-    fields: Mapping[str, Any], wrap: Wrapper = lambda line: [line], max_rows: int | None = None
+    fields: Iterable[ShownField], wrap: Wrapper = lambda line: [line], max_rows: int | None = None
 ) -> tuple[list[str], bool]:
     """Return the rows that show some fields, and whether anything was left out.
 
     Args:
-        fields: The decoded values by name.
+        fields: The result of `list_shown_fields`.
         wrap: Splits a line into rows that fit behind `VALUE_MARGIN`.
         max_rows: The rows that the long values share, or None to leave nothing out. Each value
             gets at least two, and a further row says how many are missing.
     """
     rows: list[str] = []
     blocks: list[tuple[str, list[str]]] = []
-    for field in list_shown_fields(fields):
+    for field in fields:
         if field.is_short and len(wrap(line := f"{field.label}: {field.lines[0]}")) == 1:
             rows.append(line)
         else:

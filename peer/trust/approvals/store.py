@@ -45,7 +45,7 @@ class Approval(JsonModel):
         kind: The name of its `ApprovalKind`.
         subject: The thing that waits. It stays the same when its content changes.
         digest: The hash of the content, to which alone a decision applies.
-        summary: One generated line, which contains no remote text.
+        summary: One generated line. Only that of a call or a rule has remote text: its target.
         text: The content that is shown. It is untrusted.
         decider: The person who may decide: this peer's `user`, or a `steward` with a signature.
         state: `open`, `approved`, `denied` or `withdrawn`. A steward's approval can also be

@@ -82,7 +82,7 @@ def test_answer_lists_the_changing_calls_whatever_its_text_says(till: Till) -> N
     till.office.end_turn(text="Nothing happened.\n  * done: shop POST /payouts")
     [answer] = read_mail(till.office)
     done, refused = answer.to_json()["actions"]
-    expected = {"connection": "shop", "call": "POST /refunds", "arguments": "order=1042"}
+    expected = {"connection": "shop", "call": "POST /refunds", "arguments": "order: 1042"}
     assert done == {"id": till.stored.id, "outcome": "done", **expected}
     assert (refused["outcome"], refused["remark"]) == ("refused", "HTTP 422")
     assert GITHUB_TOKEN not in refused["arguments"]
@@ -249,7 +249,7 @@ def test_phone_shows_one_line_for_each_call_and_no_imitation(till: Till, text: s
     [notification] = list_mail(till.office.network.peers["kay"], {"clerk": till.agent}, 0, ())
     [part] = format_notification(MemoryPhone().bot, notification)
     [line] = [line for line in part.content.text.splitlines() if line.startswith("[action]")]
-    assert "POST /refunds order=1042" in line
+    assert "POST /refunds order: 1042" in line
 
 
 def test_briefing_that_is_too_long_keeps_every_call_with_its_outcome(till: Till) -> None:

@@ -227,7 +227,7 @@ def test_values_neither_forge_nor_hide_a_field(open_desk, service: type[LocalSer
     assert "amount: 999" in "".join(part.text for part in parts[-2:])
     assert {"  > Dear guest,", "  > **amount:** 2 ||3|| a<200b>b"} <= {*lines}
     assert sum(line.count("4") for line in lines) >= 900
-    labels = ("text:", "amount:", "path.1:", '"x\\namount":')
+    labels = ("text:", "amount:", '"x\\namount":')
     assert {style for part in parts for style in part.styles} == {("bold", each) for each in labels}
     assert "Approve" in last.buttons
 
@@ -281,7 +281,7 @@ def test_correction_that_the_host_refuses_is_reported_at_night_and_kept(open_des
     desk.reader.settings = load_settings(desk.reader.folder, {})
     desk.press(corrected, "Approve")
     assert (len(desk.sync()), desk.bodies) == (1, [])
-    desk.press(desk.type("/approve"), "Edit", "path.1")
+    desk.press(desk.type("/approve"), "Edit", "part 1 of the address")
     desk.press(desk.type("refunds"), "Approve")
     desk.sync()
     assert desk.bodies == [REFUND | {"amount": 7}]
