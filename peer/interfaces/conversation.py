@@ -60,6 +60,24 @@ def list_conversation(
     Only this home is read; `refresh_copies` and a tick bring it up to date. A message that another
     machine wrote or received is not in `host.home`, and counts as read.
     """
+    return _read_conversation(host, name, limit, person)[0][-limit:]
+
+
+def list_history(host: LocalPeer, name: str, count: int) -> list[Message]:
+    """Do the same as `list_conversation`, but read past any amount of mail by programs."""
+    limit = count + _RECENT_MESSAGES
+    while True:
+        messages, horizon = _read_conversation(host, name, limit, "")
+        messages = [message for message in messages if message.at >= horizon]
+        if len(messages) >= count or not horizon:
+            return messages[-count:]
+        limit *= 4
+
+
+def _read_conversation(
+    host: LocalPeer, name: str, limit: int, person: str
+) -> tuple[list[Message], str]:
+    """Read up to `limit` items of each side. Also return the time before which some are missing."""
     machines = [host.address, *map(host.full_address, list_own_machines(host))]
     with open_agent_records(host, name) as agent:
         recorded = _list_mail(agent, machines, limit, person) if agent else []
@@ -77,7 +95,8 @@ def list_conversation(
     invitation = load_people(host).get(person) if person else None
     since = format_timestamp(invitation.invited_at) if invitation else ""  # A name can be reused.
     messages = [each for each in by_id.values() if each.id in times and each.at >= since]
-    return sorted(messages, key=lambda message: times[message.id])[-limit:]
+    horizon = max((side[0].at for side in (recorded, own) if len(side) == limit > 0), default="")
+    return sorted(messages, key=lambda message: times[message.id]), horizon
 
 
 def list_agents_naming(host: LocalPeer, person: str, *, as_approver: bool = False) -> list[str]:
@@ -349,6 +368,26 @@ def control_agents(
     if not is_done():
         poll(host, is_done)
     return sorted(outcomes)
+
+
+class PendingOrder(NamedTuple):
+    """An order that an agent has not confirmed: its `id`, its `action` and its Unix time in ms."""
+
+    id: str
+    action: ControlAction
+    at: int
+
+
+def list_pending_orders(host: LocalPeer, name: str) -> list[PendingOrder]:
+    """Return this machine's unconfirmed orders for an agent as a whole, oldest first."""
+    orders = []
+    for stored in host.home.messages.list_unacknowledged():
+        is_order = stored.kind == Control.kind and stored.audience == host.full_address(name)
+        if is_order and not host.home.messages.has_reply(stored):
+            body = load_stored_item(stored.data, understood=True).body
+            if isinstance(body, Control) and body.request is None:
+                orders.append(PendingOrder(stored.id, body.action, stored.stored_at))
+    return orders
 
 
 def _request_control(host: LocalPeer, agent: AgentSummary, action: ControlAction) -> ControlOutcome:

@@ -527,10 +527,17 @@ class TurnStore(UsageStore):
         rows = self._db.read(f"{_SELECT_TURN} WHERE started_at > ? ORDER BY started_at", since_ms)
         return [TurnRecord(*row) for row in rows]
 
-    def list_changing_turns(self, first_id: int, limit: int) -> list[TurnRecord]:
-        """Return up to `limit` turns from an id on that may have changed files, newest first."""
-        sql = f"{_SELECT_TURN} WHERE id >= ? AND changes <> '' ORDER BY id DESC LIMIT ?"
-        return [TurnRecord(*row) for row in self._db.read(sql, first_id, limit)]
+    def list_changing_turns(self, first_id: int, limit: int, start: int = 0) -> list[TurnRecord]:
+        """Return the turns from an id on that may have changed files, newest first.
+
+        It skips `start` of them, and returns up to `limit`.
+        """
+        sql = f"{_SELECT_TURN} WHERE id >= ? AND changes <> '' ORDER BY id DESC LIMIT ? OFFSET ?"
+        return [TurnRecord(*row) for row in self._db.read(sql, first_id, limit, start)]
+
+    def count_changing_turns(self) -> int:
+        """Count the turns that may have changed files."""
+        return self._db.read_int("SELECT count(*) FROM turn WHERE id >= 0 AND changes <> ''")
 
     def get_last_successful_id(self) -> int:
         """Return the id of the newest unrestricted turn that has succeeded, or 0."""

@@ -33,7 +33,7 @@ RESTRICTED = "restricted"
 _COMPLETION = "completion"  # It has no text, and only ends an agent's interim replies.
 REPLY_KINDS = ("note", "question", "answer")
 _STEWARD = "steward"
-_MAX_SCANNED_MESSAGES = 200  # Messages that are grouped into conversations per call.
+_MAX_SCANNED_MESSAGES = 5  # The latest of a conversation, which give its participants.
 _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
 _SESSION_FIELDS = (
     "agent",
@@ -183,22 +183,19 @@ class Mailbox:
             for message, level in ordered
         ]
 
-    def list_conversations(
-        self, before: int | None, limit: int, excluded: list[str]
-    ) -> list[Message]:
-        """Return the latest message of each thread, with its `unread` and `participants`.
+    def list_conversations(self, start: int, limit: int, excluded: list[str]) -> list[Message]:
+        """Return the latest message of each thread from an index on, latest first.
 
-        Mail from and to the `excluded` addresses is left out.
+        Each has its thread's `unread` count and latest `participants`, and the `total` number of
+        threads. Mail from and to the `excluded` addresses is left out.
         """
-        threads: dict[str, list[StoredMessage]] = {}
-        for message in self.home.messages.list_latest(_MAX_SCANNED_MESSAGES, before, excluded):
-            threads.setdefault(message.thread, []).append(message)
+        store = self.home.messages
         conversations = []
-        for messages in list(threads.values())[:limit]:
-            people = [self._name_correspondent(message) for message in messages]
-            unread = sum(not message.is_local and message.read_at is None for message in messages)
-            fields = {"participants": list(dict.fromkeys(people)), "unread": unread}
-            conversations.append(self.to_message(messages[0]).with_fields(**fields))
+        for thread, unread, total in store.list_threads(start, limit, excluded):
+            if messages := store.list_latest(thread, _MAX_SCANNED_MESSAGES, excluded):
+                people = list(dict.fromkeys(map(self._name_correspondent, messages)))
+                fields = {"participants": people, "unread": unread, "total": total}
+                conversations.append(self.to_message(messages[0]).with_fields(**fields))
         return conversations
 
     def _name_correspondent(self, message: StoredMessage) -> str:

@@ -24,7 +24,7 @@ from peer.trust.members import shares_inbox
 from peer.trust.policy import build_classifier, is_hidden_from_caller
 from soma_protocol import limits, names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
-from soma_protocol.governance.documents import LINK_ROLE_PREFIX
+from soma_protocol.governance.documents import LINK_ROLE_PREFIX, Member
 from soma_protocol.messages import Alert, Answer, Item, Note, Question
 from soma_protocol.page import ALL
 from soma_protocol.records import record
@@ -158,12 +158,8 @@ def refuse_bridges(
             from peer.trust.governance.remote_members import get_remote_member
 
             member = get_remote_member(peer, address)
-        roles = member.roles if member else ()
-        if not (roles and all(role.startswith(LINK_ROLE_PREFIX) for role in roles)):
+        if not (linked := find_bridged_cluster(member) if member else ""):
             continue
-        linked = roles[0].removeprefix(LINK_ROLE_PREFIX)
-        if not name.startswith(linked.partition(".")[0]):
-            continue  # A user has made an ordinary peer the bridge, and still reads its mail.
         parent = find_parent(peer, parent_id)
         if parent is None or parent.author != address or parent.auto:
             other = cluster if linked == peer.identity.cluster else linked
@@ -172,6 +168,15 @@ def refuse_bridges(
                 "reads no messages, so nothing was sent",
                 f"name a member, as in NAME@{other}",
             )
+
+
+def find_bridged_cluster(member: Member) -> str:
+    """Return the cluster that a member links if it is only a bridge, or else ""."""
+    if not (member.roles and all(role.startswith(LINK_ROLE_PREFIX) for role in member.roles)):
+        return ""
+    linked = member.roles[0].removeprefix(LINK_ROLE_PREFIX)
+    # With another name it is an ordinary peer that serves as the bridge, and reads its mail.
+    return linked if member.name.startswith(linked.partition(".")[0]) else ""
 
 
 def is_own_audience(peer: LocalPeer, targets: Iterable[str]) -> bool:

@@ -64,11 +64,12 @@ def save_attachments(peer: LocalPeer, message: StoredMessage, folder: str) -> li
         raise UsageError(f"{folder} is not a folder; create it, or choose another one")
     for file in files:
         if peer.blobs.get_size(file.sha256) is None:
-            _download_attachment(peer, message, file)
+            fetch_attachment(peer, message, file)
     return [_write_file(folder, file, read_attachment(peer, file)) for file in files]
 
 
-def _download_attachment(peer: LocalPeer, message: StoredMessage, file: Attachment) -> None:
+def fetch_attachment(peer: LocalPeer, message: StoredMessage, file: Attachment) -> None:
+    """Download a published attachment into the home. Raises like `save_attachments`."""
     if message.is_local or message.audience != ALL:
         raise NotFoundError(
             f"attachment {file.name or file.sha256[:8]} is no longer stored, because its message "

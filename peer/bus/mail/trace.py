@@ -150,6 +150,21 @@ def build_trace(
     )
 
 
+def find_delivery_state(home: Home, identity: Identity, message: StoredMessage) -> str:
+    """Return the state of a sent message's trace up to `acknowledged`, without reading its thread.
+
+    A question that has no recipient yet is `unassigned`.
+    """
+    if message.state in ("held", "unassigned", *_FINAL_STATES, RESTRICTED):
+        return message.state
+    events = _list_sender_events(identity, message)
+    if _is_cross_cluster(identity, message):
+        events += _list_bridge_events(home, identity, message)
+    reached = {event_type for timestamp_ms, event_type, _ in events if timestamp_ms is not None}
+    stages = ("quarantined", "acknowledged", "forwarded", "delivered")
+    return next((stage for stage in stages if stage in reached), "queued")
+
+
 def _merge_events(first: list[MessageEvent], second: list[MessageEvent]) -> list[MessageEvent]:
     """Return the latest event of each type and session in two lists."""
     events = sorted([*first, *second], key=lambda event: (event.at, EVENT_TYPES.index(event.event)))

@@ -9,7 +9,9 @@ from peer.agents.definition.directory import DEFINITION_FILE, find_pending_edit
 from peer.agents.journal.descriptions import format_action
 from peer.agents.snapshots.changes import MAX_LISTED_FILES
 from peer.agents.snapshots.undo import UndoPlan
+from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.home.text import format_count, one_line
 from peer.interfaces.formatting import output
 
@@ -31,9 +33,27 @@ def format_outcome(agent: LocalPeer, plan: UndoPlan) -> Iterator[str]:
     """Yield the lines that confirm an applied plan."""
     name = agent.name
     yield f"{format_subject(name, plan)} is taken back in {format_count(len(plan.files), 'file')}"
-    yield f"to reverse this: peer agent undo {name} --turn {plan.turn}"
+    if sequel := describe_sequel(agent, plan.turn):
+        yield sequel
     if find_pending_edit(agent.home):
         yield f"{DEFINITION_FILE} is not in effect; apply it with `peer agent add {name}`"
+
+
+def describe_sequel(agent: LocalPeer, turn_id: int) -> str:
+    """Return how the unfinished work of a turn goes on, which no undo prevents, or ""."""
+    store = agent.home[TurnStore]
+    turn = store.find_turn(turn_id)
+    states = {cause.state for cause in store.list_inputs(turn.journal_id)} if turn else set()
+    if turn is None or states.isdisjoint(("pending", "waiting")):
+        return ""
+    last = store.list_journal_turns(turn.journal_id)[-1]
+    if last.outcome == "running":
+        return ""
+    verb = "run again" if last.outcome == "failed" or last.is_suspended else "continue"
+    condition = " when its wait is over" if "pending" not in states else ""
+    if agent.home.state.get(state_keys.AGENT_PAUSED_AT):
+        condition = f"{condition}{' and' if condition else ' when'} {agent.name} is resumed"
+    return f"its request will {verb}{condition}, and may change the files again"
 
 
 def list_warnings(plan: UndoPlan) -> Iterator[str]:

@@ -16,6 +16,7 @@ from peer.agents.requests.models import format_elapsed
 from peer.agents.requests.records import list_own_agents
 from peer.agents.requests.store import RequestStore
 from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.save_attachments import sanitize_filename
 from peer.home.clock import SystemEntropy
 from peer.home.text import format_count, format_insight_time, format_known_cost
 from peer.interfaces.api.peer import Peer
@@ -41,6 +42,7 @@ from peer.interfaces.web import (
     spending,
     team,
 )
+from peer.interfaces.web.mail import attachments
 from peer.interfaces.web.markdown import render_markdown
 from peer.interfaces.web.models import (
     PAGES,
@@ -86,7 +88,12 @@ _CORE_PAGES = Pages(
         **insight_forms.FORM_ROUTES,
         "/agents/{name}/send": agent.send_message,
     },
-    files={"/files/{id}/{number}/{name}": requests.read_file},
+    files={
+        "/files/{id}/{number}/{name}": attachments.read_file,
+        "/messages/{id}/text": messages.read_message,
+        "/agents/{name}/notes/{path:path}": agent.read_notes,
+        "/agents/{name}/routines/{routine}": agent.read_routine,
+    },
 )
 
 
@@ -189,6 +196,7 @@ def _load_templates() -> Environment:
         usd=format_known_cost,
         elapsed=format_elapsed,
         size=format_size,
+        file_name=sanitize_filename,
         fingerprint=format_key_fingerprint,
     )
     for page_set in list_page_sets():

@@ -10,8 +10,6 @@ from peer.agents.requests.models import NEEDS_OWNER, RequestTrace, Span
 from peer.agents.requests.records import TeamRecords, list_own_agents
 from peer.agents.requests.tree import trace_request
 from peer.agents.turns.states import FINISHED_STATES
-from peer.bus.mail.attachments import join_attachments
-from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.sanitize import sanitize_text
 from peer.home.text import Row
@@ -21,11 +19,11 @@ from peer.interfaces.orders import peek_work
 from peer.interfaces.request_commands import find_joinable_request
 from peer.interfaces.views.requests import group_by_goal, load_goal_texts, nest_requests
 from peer.interfaces.web import filters, stewards
-from peer.interfaces.web.models import Form, Page, PageRequest
+from peer.interfaces.web.models import Page, PageRequest
 from peer.interfaces.web.paging import parse_number
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.messages import ControlAction
 from soma_protocol.page import ALL
 
@@ -33,8 +31,6 @@ MAX_FINISHED = 50  # On one page.
 _MAX_UNREAD = 50
 _VIEWS = {"open": "Open", "goals": "By goal", "finished": "Finished"}
 _PARTS: dict[ControlAction, str] = {"show": "Details", "log": "Log", "diff": "Changes"}
-# Any other file is only downloaded, so that none can run as a page of the dashboard.
-_IMAGE_TYPES = {b"\x89PNG\r\n\x1a\n": "image/png", b"\xff\xd8\xff": "image/jpeg"}
 
 
 def _list_message_ids(trace: RequestTrace) -> list[str]:
@@ -171,33 +167,4 @@ def mark_shown(peer: Peer, ids: Iterable[str]) -> None:
         message
         for message in messages
         if not message.read and (message.kind != "question" or message.to == ALL)
-    )
-
-
-def read_file(peer: Peer, query: Form, id: str, number: str, name: str) -> tuple[bytes, str]:
-    """Return the content and media type of the attachment with a `number`, from 0, of a message.
-
-    The `name` is only for the browser.
-
-    Raises:
-        NotFoundError: Neither the user nor an agent of this machine has the file.
-    """
-    index = parse_number(number)
-
-    def read(holder: LocalPeer) -> bytes | None:
-        message = find_message(holder, id) if holder.folder else None
-        head = load_readable_head(message) if message else None
-        if head and index < len(head.attachments):
-            with suppress(SomaError):
-                return join_attachments(holder, [head.attachments[index]])
-        return None
-
-    with closing(TeamRecords(peer.local)) as records:
-        for holder in (peer.name, *records.agents):
-            if (data := records.read(holder, read)) is not None:
-                types = (kind for start, kind in _IMAGE_TYPES.items() if data.startswith(start))
-                return data, next(types, "application/octet-stream")
-    raise NotFoundError(
-        "this machine does not have the file",
-        "unless it has expired, open this page on the machine of its sender or recipient",
     )

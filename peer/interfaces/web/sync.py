@@ -16,8 +16,10 @@ from peer.home.safe_call import call_safely
 from peer.home.text import one_line
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.hooks import refresh_views
+from peer.interfaces.web.messages import COMPOSE_PATH
 from peer.interfaces.web.models import PAGES
 from peer.service.tick.request import request_tick
+from peer.trust.governance.remote_members import fetch_missing_rosters
 from soma_protocol.errors import HomeError
 
 THREAD_NAME = "dashboard-sync"
@@ -75,6 +77,8 @@ class DashboardSync:
             refresh_views(peer.local)
             warning = refresh_copies(peer.local)
             paths, self._visible_pages = self._visible_pages, set()
+            if COMPOSE_PATH in paths:
+                fetch_missing_rosters(peer.local)
             for page_set in PAGES.load_all():
                 page_set.sync(peer, paths)
             return request_tick(peer.local) or warning or ""

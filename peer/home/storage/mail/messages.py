@@ -187,6 +187,17 @@ def _build_inbox_condition(include_read: bool, row_ids: list[int] | None) -> str
     return f"{condition} AND item.row_id IN ({', '.join(f'{row_id:d}' for row_id in row_ids)})"
 
 
+def _build_conversation_condition(excluded: Sequence[str]) -> str:
+    """Select the inbox and the user's mail. The query takes the `excluded` addresses twice."""
+    places = make_placeholders(excluded)
+    return (
+        f"item.author NOT IN ({places}) AND item.audience NOT IN ({places})"
+        f" AND item.state <> 'cancelled' AND (({IN_INBOX_SQL})"
+        f" OR (+item.is_local = 1 AND item.auto = 0 AND item.kind IN ({MAIL_KINDS_SQL})"
+        " AND (item.audience <> 'all' OR item.kind IN ('note', 'question', 'alert'))))"
+    )
+
+
 class MessageStore(Store):
     """Read access to sent and received items. The only write is marking them as read."""
 
@@ -313,23 +324,61 @@ class MessageStore(Store):
             max_items,
         )
 
-    def list_latest(
-        self, max_items: int, before: int | None, excluded: Sequence[str]
-    ) -> list[StoredMessage]:
-        """Return inbox and sent messages together, newest first, optionally before a row id.
+    def list_threads(
+        self, start: int, limit: int, excluded: Sequence[str]
+    ) -> list[tuple[str, int, int]]:
+        """Return the threads of the inbox and of the user's mail from an index on, latest first.
 
         Mail from and to the `excluded` addresses is left out.
+
+        Returns:
+            The id of each thread, the number of its unread messages, and the number of all threads.
         """
-        places = make_placeholders(excluded)
-        return self._select_visible(
-            f"item.author NOT IN ({places}) AND item.audience NOT IN ({places})"
-            f" AND (({IN_INBOX_SQL}) OR (item.is_local = 1 AND item.auto = 0"
-            " AND item.audience <> 'all')) AND item.row_id < ? ORDER BY item.row_id DESC LIMIT ?",
+        return self._db.read(
+            "SELECT thread, sum(is_local = 0 AND read_at IS NULL), count(*) OVER () FROM item"
+            f" WHERE {_build_conversation_condition(excluded)}"
+            " GROUP BY +thread ORDER BY max(row_id) DESC LIMIT ? OFFSET ?",
             *excluded,
             *excluded,
-            2**62 if before is None else before,
+            limit,
+            start,
+        )
+
+    def list_latest(
+        self, thread: str, max_items: int, excluded: Sequence[str]
+    ) -> list[StoredMessage]:
+        """Return the messages of one of `list_threads`, newest first."""
+        return self._select(
+            "item.row_id IN (SELECT row_id FROM item WHERE id = ? UNION ALL SELECT row_id"
+            " FROM item WHERE thread = ? AND thread <> id) AND +item.thread = ?"
+            f" AND {_build_conversation_condition(excluded)} ORDER BY item.row_id DESC LIMIT ?",
+            thread,
+            thread,
+            thread,
+            *excluded,
+            *excluded,
             max_items,
         )
+
+    def is_pruned(self, message: StoredMessage) -> bool:
+        """Return whether a sent message was in a page that is too old to be stored."""
+        return message.state == "paged" and not self._db.read_int(
+            "SELECT count(*) FROM item JOIN outgoing_page USING (epoch, audience, seq)"
+            " WHERE item.row_id = ?",
+            message.row_id,
+        )
+
+    def has_reply(self, message: StoredMessage) -> bool:
+        """Return whether the recipient of a sent message has replied to it."""
+        row = self._db.read_one(
+            "SELECT 1 FROM item WHERE thread = ? AND thread <> id AND row_id > ? AND +author = ?"
+            " AND json_extract(CAST(data AS TEXT), '$.re') = ? LIMIT 1",
+            message.thread,
+            message.row_id,
+            message.audience,
+            message.id,
+        )
+        return row is not None
 
     def list_exchanged(
         self, addresses: Sequence[str], max_items: int, person: str = ""

@@ -43,9 +43,13 @@ def undo_command(invocation: Invocation, *, name: str, turn: int | None, yes: bo
         end_dead_turn(agent)
         plan = plan_undo(agent, turn)
         steps = [f"take back {undo.format_subject(name, plan)}", *undo.list_steps(plan)]
-        confirm_changes(steps, undo.list_warnings(plan), yes=yes, default=False, width=80)
+        warnings = list(undo.list_warnings(plan))
+        if sequel := undo.describe_sequel(agent, plan.turn):
+            warnings.append(f"{sequel}; to prevent that, cancel it with `peer request cancel`")
+        confirm_changes(steps, warnings, yes=yes, default=False, width=80)
         apply_undo(agent, plan)
         lines = list(undo.format_outcome(agent, plan))
+        lines.insert(1, f"to reverse this: peer agent undo {name} --turn {plan.turn}")
         output.print_committed(invocation, {"name": name, **plan._asdict()}, lambda: lines)
         with suppress(SomaError):  # The next scheduled tick does it.
             tick_agent(agent)
