@@ -6,12 +6,13 @@ Every function raises `UsageError` (exit code 2) with a message that describes t
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 
 from peer.home.secret_formats import locate_formats
 from peer.home.text import UNITS_MS
 from soma_protocol import limits
-from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.errors import NotFoundError, RuleError, UsageError
 from soma_protocol.names import check_name, check_scope
 
 MAX_TIMEOUT_S = 30 * 86_400
@@ -19,6 +20,16 @@ MAX_DURATION_DAYS = 365
 DIMENSIONS = ("pillar", "department")  # Users write these topics as `pillar:NAME`.
 
 _WORD = r"[a-z0-9][a-z0-9._/-]*"
+
+
+@contextmanager
+def blame_field(field: str) -> Iterator[None]:
+    """Attribute the invalid input or unknown name that a block reports to a parameter or field."""
+    try:
+        yield
+    except (UsageError, NotFoundError) as error:
+        error.field = error.field or field
+        raise
 
 
 def validate_text(text: str) -> str:
@@ -48,6 +59,7 @@ def parse_label(text: str) -> str:
     return f"{dimension}/{value}" if dimension in DIMENSIONS and value else text
 
 
+@blame_field("topics")
 def validate_topics(topics: Iterable[str]) -> tuple[str, ...]:
     """Return the topics without duplicates, or raise UsageError if they are invalid or too many.
 
@@ -86,6 +98,7 @@ def validate_goal_id(text: str, noun: str = "goal") -> str:
     return text
 
 
+@blame_field("confidence")
 def to_permille(confidence: float) -> int:
     """Convert a probability from 0 to 1 to thousandths, or raise UsageError if out of range."""
     if not 0 <= confidence <= 1:  # NaN fails this test too.

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Sequence
 from types import NoneType, UnionType
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Union, get_args, get_origin
 
 import click
 
 from peer.home.storage.paths import expand_user_path
-from peer.home.validation import check_utf8, validate_text
+from peer.home.validation import blame_field, check_utf8, validate_text
 from soma_protocol import limits, names
-from soma_protocol.errors import NotFoundError, RuleError, UsageError
+from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.records import NamedTuple
 
 if TYPE_CHECKING:
@@ -25,16 +24,6 @@ class Upload(str):
     """The name of a file that a form attaches, in place of a path. `source` has its content."""
 
     source: AttachmentSource
-
-
-@contextmanager
-def blame_field(field: str) -> Iterator[None]:
-    """Attribute the invalid input or unknown name that a block reports to a parameter or field."""
-    try:
-        yield
-    except (UsageError, NotFoundError) as error:
-        error.field = error.field or field
-        raise
 
 
 class Param(NamedTuple):

@@ -30,6 +30,7 @@ from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import JsonModel
+from peer.home.validation import blame_field
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_squad_address
 from peer.trust.policy import Action, allows, list_own_machines
@@ -74,6 +75,7 @@ def build_terms(
     return Terms(target, find_dependencies(peer, after), is_offer)
 
 
+@blame_field("after")
 def find_dependencies(peer: LocalPeer, prefixes: Sequence[str]) -> tuple[Dependency, ...]:
     """Return the requests and tasks that new work is to wait for, given the starts of their ids.
 

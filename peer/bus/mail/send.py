@@ -60,6 +60,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.mail.sent import SentPage
 from peer.home.text import JsonModel
 from peer.home.validation import (
+    blame_field,
     validate_text,
     validate_topics,
 )
@@ -122,7 +123,8 @@ def build_message_body(
     Raises:
         UsageError: The kind, text or topics are invalid.
     """
-    valid_text = validate_text(text)
+    with blame_field("text"):
+        valid_text = validate_text(text)
     valid_topics = validate_topics(topics)
     if kind == "question":
         return Question(text=valid_text, topics=valid_topics)
@@ -484,6 +486,7 @@ def _send_restricted(
     )
 
 
+@blame_field("attach")
 def _store_files(
     peer: LocalPeer, files: Sequence[AttachmentSource], recipients: list[Recipient], encrypt: bool
 ) -> tuple[Attachment, ...]:

@@ -23,6 +23,11 @@ from soma_protocol.errors import HomeError, NotFoundError
 from soma_protocol.names import describe_scope
 
 
+def _check_duration(text: str) -> str:
+    parse_duration_ms(text, "the pause")
+    return text
+
+
 @operation(
     "halt",
     callers=("form",),
@@ -34,7 +39,15 @@ def halt(
     scope: str | None = None,
     *,
     reason: Line = "",
-    duration: Annotated[str | None, Param("--for", "TIME")] = None,
+    duration: Annotated[
+        str | None,
+        Param(
+            "--for",
+            "TIME",
+            parse=_check_duration,
+            hint="Such as 90m, 12h or 2d. Without one, the halt lasts until you resume.",
+        ),
+    ] = None,
 ) -> Result[Row]:
     """Halt SCOPE (a peer, a cluster or a region), or the whole network if it is omitted.
 

@@ -14,6 +14,7 @@ from peer.home.caller import get_agent_name
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_known_cost, format_minute
 from peer.home.untrusted import quote_untrusted
+from peer.home.validation import blame_field
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import truncate_line, wrap_line
 from peer.interfaces.operation import Note, Result, operation
@@ -107,7 +108,7 @@ def show_request(peer: LocalPeer, id: Id) -> Result[RequestSummary]:
 )
 def cancel_request(
     peer: LocalPeer,
-    id: Annotated[Sequence[str], Param(metavar="ID")] = (),
+    id: Annotated[Sequence[str], Param(metavar="ID", label="IDs")] = (),
     *,
     routine: Annotated[str, Param(metavar="[AGENT/]NAME")] = "",
     chat_message: ChatMessage = "",
@@ -155,6 +156,7 @@ def cancel_request(
     )
 
 
+@blame_field("routine")
 def _list_runs(peer: LocalPeer, routine: str) -> list[str]:
     """Return the ids of the open and failed requests of the routine `[AGENT/]NAME`."""
     agent, _, name = routine.rpartition("/")

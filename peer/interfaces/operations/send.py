@@ -12,8 +12,9 @@ from peer.bus.mail.send import Kind, Sent, build_message_body, send_items, valid
 from peer.bus.mail.wake_report import explain_sent
 from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
+from peer.home.validation import blame_field
 from peer.interfaces.operation import Result, operation
-from peer.interfaces.parameters import Files, Id, Param, Topics, parse_id
+from peer.interfaces.parameters import Files, Param, Topics, parse_id
 from peer.interfaces.sending import open_files, report_sent
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import read_local_documents
@@ -41,17 +42,26 @@ from soma_protocol.records import replace
 )
 def send(
     peer: LocalPeer,
-    to: str | Iterable[str],
+    to: Annotated[
+        str | Iterable[str], Param(hint="Peers or squads, separated by commas, or `all`.")
+    ],
     text: Annotated[str | Body | Sequence[str | Body], Param(is_text=True)],
     *,
     kind: Kind = "note",
     topics: Topics = (),
-    reply_to: Id | None = None,
-    priority: Annotated[int | None, Param(bounds=(0, 4))] = None,
+    reply_to: Annotated[str | None, Param(metavar="ID", parse=parse_id)] = None,
+    priority: Annotated[int | None, Param(bounds=(0, 4), hint="")] = None,
     goal: Annotated[str, Param(metavar="ID")] = "",
     project: Annotated[str, Param(metavar="NAME")] = "",
     after: Annotated[Sequence[str] | None, Param(metavar="ID")] = (),
-    is_offer: Annotated[bool, Param(option="--open")] = False,
+    is_offer: Annotated[
+        bool,
+        Param(
+            option="--open",
+            label="Offer",
+            hint="The first member of a squad or of `all` that claims the question gets it.",
+        ),
+    ] = False,
     attach: Files = (),
     encrypt: bool = False,
 ) -> Result[Sent]:
@@ -85,11 +95,7 @@ def send(
         HumanNeededError: The peer is paused or halted.
         UsageError: An argument is invalid, or a file cannot be attached. Nothing is stored then.
     """
-    names = [name.strip() for name in to.split(",")] if isinstance(to, str) else list(to)
-    if not all(names):
-        raise UsageError("a recipient's name is empty; use the form core,librarian")
-    if "all" in names and len(names) > 1:
-        raise UsageError("`all` already includes every peer; remove the other recipients")
+    names = _split_recipients(to)
     if topics and kind != "question":
         raise UsageError(
             "--topic requires --kind question; to publish an insight, use `peer knowledge add`"
@@ -110,7 +116,8 @@ def send(
         refresh_if_reachable(peer)  # It may name a squad that is newer than the last tick.
     if project:
         bodies = [_name_project(peer, names, body, project) for body in bodies]
-    parent = peer.home.messages.get(reply_to) if reply_to else None
+    with blame_field("reply_to"):
+        parent = peer.home.messages.get(reply_to) if reply_to else None
     send_to = partial(
         send_items,
         peer,
@@ -125,12 +132,24 @@ def send(
     if after or is_offer or (is_question and any(is_squad_address(peer, name) for name in names)):
         if not all(isinstance(body, Question) for body in bodies):
             raise UsageError("only a question can wait or be offered", "add --kind question")
-        after_ids = [parse_id(id.strip()) for each in after or () for id in each.split(",")]
+        with blame_field("after"):
+            after_ids = [parse_id(id.strip()) for each in after or () for id in each.split(",")]
         return _submit(peer, names, after_ids, is_offer, send_to)
     sent = send_to([member for name in names for member in _expand_squad(peer, name)])
     return report_sent(sent, explain=lambda: explain_sent(peer, sent, is_reply=bool(parent)))
 
 
+@blame_field("to")
+def _split_recipients(to: str | Iterable[str]) -> list[str]:
+    names = [name.strip() for name in to.split(",")] if isinstance(to, str) else list(to)
+    if not all(names):
+        raise UsageError("a recipient's name is empty; use the form core,librarian")
+    if "all" in names and len(names) > 1:
+        raise UsageError("`all` already includes every peer; remove the other recipients")
+    return names
+
+
+@blame_field("to")
 def _expand_squad(peer: LocalPeer, name: str) -> list[str]:
     if not is_squad_address(peer, name):
         return [name]
@@ -149,13 +168,15 @@ def _submit(
     from peer.agents.requests.submission import build_terms, dispatch
     from peer.service.tick.receiving import fetch_presence
 
-    terms = build_terms(peer, names, after, is_offer=is_offer)
+    with blame_field("to"):
+        terms = build_terms(peer, names, after, is_offer=is_offer)
     stored = send_to(names, terms=terms)
     fetch_presence(peer)  # The stored heartbeats may be older than the members' pauses.
     sent = dispatch(peer, stored)
     return report_sent(sent, explain=lambda: explain_sent(peer, sent))
 
 
+@blame_field("goal")
 def _name_goal(peer: LocalPeer, body: Body, goal: str) -> Question:
     if not isinstance(body, Question):
         raise UsageError("only a question can serve a goal", "add --kind question")
@@ -167,6 +188,7 @@ def _name_goal(peer: LocalPeer, body: Body, goal: str) -> Question:
     return replace(body, goal=goal)
 
 
+@blame_field("project")
 def _name_project(peer: LocalPeer, names: Sequence[str], body: Body, project: str) -> Body:
     if not isinstance(body, Question | Note):
         raise UsageError("only a note or a question has a project", "leave out --project")

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from peer.bus.mail.attachments import AttachmentSource
 from peer.home.extension_points import ExtensionPoint
 from peer.home.text import Row
+from peer.home.validation import blame_field as blame_field  # noqa: PLC0414
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.parameters import blame_field as blame_field  # noqa: PLC0414
 from soma_protocol.errors import UsageError
 
 Form = Mapping[str, str]
+Choices = Mapping[str, str] | Iterable[str]  # The values of a select, with or without labels.
+# The choices of a form by field, or None if the form cannot succeed.
+FormChoices = Mapping[str, Choices] | None
 _LOCAL_PATH = re.compile(r"/(?!/)[\w/#@.?=&-]*", re.ASCII)
 
 
@@ -106,6 +109,7 @@ class Pages(NamedTuple):
         folder: The directory that has its `templates` and its `static` files, if any.
         menu: The path and label of its entries in the navigation.
         forms: Its handlers. Each gets an `UploadForm`, which may have files.
+        choices: The functions that list the choices of a form of the Commands page, by its words.
         filters: Its filters for templates.
         parts: The templates that it adds to other templates, by the name of the place.
         revisions: Functions that change a page before it is rendered, by the page's template.
@@ -119,6 +123,7 @@ class Pages(NamedTuple):
     pages: Mapping[str, PageBuilder] = {}
     forms: Mapping[str, FormHandler] = {}
     files: Mapping[str, FileHandler] = {}
+    choices: Mapping[str, Callable[[Peer], FormChoices]] = {}
     filters: Mapping[str, Callable[..., object]] = {}
     parts: Mapping[str, str] = {}
     revisions: Mapping[str, Callable[[Peer, Page], Page]] = {}

@@ -14,20 +14,16 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from click import unstyle
-
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.operation import IdLine, Operation, list_operations
 from peer.interfaces.parameters import Upload
 from peer.interfaces.web import stewards
-from peer.interfaces.web.form_errors import find_named_parameter, omit_options, replace_options
+from peer.interfaces.web.forms.wording import find_named_parameter, replace_options, reword_output
 from peer.interfaces.web.models import (
     CommandOutput,
     Form,
     FormResult,
-    Page,
-    PageRequest,
     UploadForm,
     choose_next_path,
 )
@@ -41,24 +37,6 @@ _FULL_ID = re.compile(f"[a-z2-7]{{{limits.item_id_chars},}}")
 def list_form_operations() -> dict[str, Operation[Any, ..., Any]]:
     """Return the operations that allow forms, by their words."""
     return {each.words: each for each in list_operations() if "form" in each.callers}
-
-
-def build_commands_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page with the form of every operation that this peer can run."""
-    steward = stewards.find_local_steward(peer)
-    latest = request.form_result and request.form_result.output
-    commands = [
-        {
-            "words": words,
-            "summary": operation.summary,
-            "choices": {},
-            "output": request.outputs.get(words),
-            "is_open": bool(latest and latest.words == words),
-        }
-        for words, operation in list_form_operations().items()
-        if steward or not operation.signs
-    ]
-    return Page("commands.html", "Commands", "Commands", {"commands": commands, "steward": steward})
 
 
 def submit_form(peer: Peer, form: Form, path: str) -> FormResult:
@@ -76,20 +54,18 @@ def submit_form(peer: Peer, form: Form, path: str) -> FormResult:
         lines, problems = _run(peer, operation, arguments, form.get("passphrase", ""))
     except SomaError as error:
         error.field = error.field or _find_field(operation, arguments, form, error)
-        shown = [each for each in operation.parameters if each.name in form]
-        error.args = (replace_options(str(error), shown),)
+        error.args = (replace_options(str(error), operation.parameters),)
         raise
     first_id = next((line for line in lines if isinstance(line, IdLine)), "")
     next_path = choose_next_path(form.get("next", "").replace("{id}", first_id), "/run")
     is_command = next_path == "/run"
     lines = [line for line in lines if is_command or not isinstance(line, IdLine)]
-    text = "\n".join(omit_options(unstyle(line)) for line in (*lines, *problems))
+    text = reword_output([*lines, *problems], operation.parameters)
     if is_command:
         now_ms = peer.local.clock.wall_ms()
         output = CommandOutput(operation.words, text or "No output.", now_ms, bool(problems))
         return FormResult(f"/run#{path.replace('/', '-')}", "", "", output=output)
-    words = _list_words(operation, arguments, is_abridged=True)
-    return FormResult(next_path, text, join_command(["peer", *words]), bool(problems))
+    return FormResult(next_path, text, _format_command(operation, arguments), bool(problems))
 
 
 def _read_arguments(operation: Operation[Any, ..., Any], form: Form) -> dict[str, Any]:
@@ -115,7 +91,7 @@ def _run(
     """Run an operation, and return the lines and the problems of its result."""
     if operation.signs:
         operation.check_arguments(arguments, "form")  # A subprocess would not name the field.
-        words = _list_words(operation, arguments, is_abridged=False)
+        words = _list_words(operation, arguments)
         return stewards.run_as_steward(peer, words, passphrase).splitlines(), []
     result = operation.run(operation.get_subject(peer), arguments, "form")
     lines, problems = list(result.lines), result.list_problems()
@@ -128,42 +104,44 @@ def _find_field(
 ) -> str:
     """Return the field that an error concerns, or "" if it concerns the whole form.
 
-    A secret is in the text. Otherwise the error's first option names the field. Without one, an
-    unknown name is the operation's first argument, and invalid input is the only typed field.
+    A secret is in the text. An unknown name, or an empty form, concerns the first parameter. Other
+    invalid input is in the field of the first option that the error has, or in the only filled one.
     """
     fixed = form.get("fixed", "").split()
     shown = [each for each in operation.parameters if each.name not in fixed]
-    typed = [each for each in shown if each.name in arguments]
+    typed = [each for each in shown if arguments.get(each.name) not in (None, str(each.default))]
     if isinstance(error, SecretError):
         return next((each.name for each in typed if each.details.is_text), "")
     if not isinstance(error, UsageError | NotFoundError):
         return ""
-    if parameter := find_named_parameter(error.problem.partition("; ")[0], shown):
-        return parameter.name
     if isinstance(error, NotFoundError) or not typed:
         return next((each.name for each in operation.parameters[:1] if each in shown), "")
+    if parameter := find_named_parameter(str(error), shown):
+        return parameter.name
     return typed[0].name if len(typed) == 1 else ""
 
 
-def _list_words(
-    operation: Operation[Any, ..., Any], arguments: Mapping[str, Any], *, is_abridged: bool
-) -> list[str]:
-    """Return the equivalent command line. If it is abridged, it has no texts and short IDs."""
+def _format_command(operation: Operation[Any, ..., Any], arguments: Mapping[str, Any]) -> str:
+    """Return the equivalent command with short IDs, or "" if it would need an option or a text."""
+    given = [each for each in operation.parameters if each.name in arguments]
+    if any(each.is_option or each.details.is_text for each in given):
+        return ""
+    words = [word for word in _list_words(operation, arguments) if word != "--"]
+    return join_command(["peer", *(w[:ID_CHARS] if _FULL_ID.fullmatch(w) else w for w in words)])
+
+
+def _list_words(operation: Operation[Any, ..., Any], arguments: Mapping[str, Any]) -> list[str]:
+    """Return the equivalent command line, in which `--` precedes the positional arguments."""
     options, positionals = list[str](), list[str]()
     for parameter in operation.parameters:
         given = arguments.get(parameter.name)
         if given is None:
             continue
         values = given if parameter.is_multiple else [given]
-        if is_abridged and parameter.details.is_text:
-            values = ["TEXT"]
-        elif is_abridged:
-            values = [each[:ID_CHARS] if _FULL_ID.fullmatch(each) else each for each in values]
         if not parameter.is_option:
             positionals += values
         elif parameter.is_flag:
             options += [parameter.option] if parameter.validate(given) else []
         else:
             options += [f"{parameter.option}={value}" for value in values]
-    rest = [*positionals, *options] if is_abridged else [*options, "--", *positionals]
-    return [*operation.words.split(), *rest]
+    return [*operation.words.split(), *options, "--", *positionals]

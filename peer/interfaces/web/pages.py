@@ -30,8 +30,6 @@ from peer.interfaces.web import (
     charter,
     charts,
     filters,
-    form_errors,
-    form_fields,
     graphs,
     insight_forms,
     knowledge,
@@ -42,6 +40,9 @@ from peer.interfaces.web import (
     spending,
     team,
 )
+from peer.interfaces.web.forms.commands import build_commands_page
+from peer.interfaces.web.forms.fields import list_fields, make_form_id
+from peer.interfaces.web.forms.wording import build_error_page
 from peer.interfaces.web.mail import attachments
 from peer.interfaces.web.markdown import render_markdown
 from peer.interfaces.web.models import (
@@ -75,7 +76,7 @@ _CORE_PAGES = Pages(
         "/knowledge/{id}": knowledge.build_insight_page,
         "/network": network.build_network_page,
         "/spending": spending.build_usage_page,
-        "/run": operation_forms.build_commands_page,
+        "/run": build_commands_page,
     },
     forms={
         "/run/{path:path}": operation_forms.submit_form,
@@ -126,7 +127,7 @@ def render_page(peer: Peer, builder: PageBuilder, request: PageRequest) -> str:
 
 def render_error_page(peer: Peer, error: SomaError) -> str:
     """Return the HTML that replaces a page which cannot be built."""
-    return _render_template(peer, form_errors.build_error_page(error, {}))
+    return _render_template(peer, build_error_page(error, {}))
 
 
 def render_login_redirect() -> str:
@@ -177,8 +178,8 @@ def _load_templates() -> Environment:
     environment.globals.update(
         parts=_list_templates,
         get_operation=find_operation,
-        list_fields=form_fields.list_fields,
-        make_form_id=form_fields.make_form_id,
+        list_fields=list_fields,
+        make_form_id=make_form_id,
         suggest_decision=suggest_decision,
         format_id=format_id,
         describe_origin=describe_origin,

@@ -6,7 +6,7 @@ session cookie. These checks also cover every route that an extension adds.
 
 A GET only sets read markers, records what the user has been shown, and plans an undo.
 Each request opens its own `Peer` in the thread that serves it. Pages are built in `pages`, and
-forms are received in `submissions`. An open event stream also keeps the peer in sync; see `sync`.
+forms are received in `forms`. An open event stream also keeps the peer in sync; see `sync`.
 """
 
 from __future__ import annotations
@@ -39,13 +39,13 @@ from peer.home.storage import open_home_in
 from peer.home.storage.paths import DATABASE_FILE, Identity
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import auth, pages
+from peer.interfaces.web.forms.submissions import Submissions, get_status_code
 from peer.interfaces.web.models import (
     FileHandler,
     PageBuilder,
     PageRequest,
     Pages,
 )
-from peer.interfaces.web.submissions import Submissions, get_status_code
 from peer.interfaces.web.sync import DashboardSync
 from peer.platform.web import allow_port_reuse
 from peer.service.daemon.upgrade import is_installation_replaced

@@ -335,7 +335,9 @@ def retry_task(
     id: Id,
     *,
     plan: bool = False,
-    budget: Annotated[float | None, Param(metavar="DOLLARS", is_user_only=True)] = None,
+    budget: Annotated[
+        float | None, Param(metavar="DOLLARS", is_user_only=True, label="Budget in dollars")
+    ] = None,
     start_anyway: bool = False,
 ) -> Result[Any]:
     """Restart a task that failed, was cancelled or could not start.

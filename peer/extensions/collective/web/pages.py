@@ -11,13 +11,14 @@ from peer.extensions.collective.regions.formatting import (
     format_figures,
     list_sections,
 )
-from peer.extensions.collective.regions.report import read_cluster_report
+from peer.extensions.collective.regions.report import list_network_clusters, read_cluster_report
 from peer.extensions.collective.state_keys import CLUSTERS_REFRESH
 from peer.extensions.collective.wire.summary import SPENDING_DAYS, list_links
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.web.forms.commands import list_halt_scopes
 from peer.interfaces.web.graphs import Drawing, Edge, Node, draw_graph
-from peer.interfaces.web.models import Page, Pages
+from peer.interfaces.web.models import FormChoices, Page, Pages
 from peer.trust.governance.authorization import get_authorization
 
 MAX_DECIDED_VOTES = 5
@@ -97,6 +98,25 @@ def draw_clusters(clusters: Sequence[Row]) -> Drawing:
     return draw_graph(nodes, routes_first, in_columns=True)
 
 
+def _list_vote_choices(peer: Peer) -> FormChoices:
+    proposals = {
+        vote.id: f"{vote.key}: {vote.value}"
+        for vote in list_votes(peer.local)
+        if vote.state == "open" and peer.name in vote.missing
+    }
+    return {"id": proposals} if proposals else None
+
+
+def _list_halt_choices(peer: Peer) -> FormChoices:
+    scopes = list_halt_scopes(peer)
+    for cluster in [peer.identity.cluster, *list_network_clusters(peer.local)]:
+        scopes.setdefault(f"*.{cluster}", f"The cluster {cluster}")
+        region = cluster
+        while region := region.partition(".")[2]:
+            scopes.setdefault(f"*.{region}", f"The region {region}")
+    return {"scope": scopes}
+
+
 PAGES = Pages(
     folder=os.path.dirname(__file__),
     parts={
@@ -104,5 +124,6 @@ PAGES = Pages(
         "item.vote": "vote_item.html",
         "network.top": "clusters.html",
     },
+    choices={"charter vote cast": _list_vote_choices, "halt": _list_halt_choices},
     revisions={"team.html": _add_votes, "network.html": add_clusters},
 )

@@ -20,11 +20,11 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_insight_time, one_line
 from peer.home.untrusted import quote_untrusted
-from peer.home.validation import validate_text
+from peer.home.validation import blame_field, validate_text
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.operation import Result, Tool, operation
-from peer.interfaces.parameters import Files, Id, Param, Reason, Text, Topics
+from peer.interfaces.parameters import Files, Id, Param, Reason, Text, Topics, parse_id
 from peer.interfaces.sending import check_may_withdraw, open_files, report_cancelled, report_sent
 from peer.knowledge.hooks import KnowledgeHooks
 from peer.knowledge.insights.copies import find_sources
@@ -59,7 +59,7 @@ def share(
     *,
     topics: Topics = (),
     confidence: Annotated[float, Param(metavar="P")] = 0.5,
-    supersedes: Iterable[Id] = (),
+    supersedes: Annotated[Iterable[str], Param(metavar="ID", parse=parse_id)] = (),
     repository: Annotated[str | None, Param(is_user_only=True, is_hidden=True)] = None,
     everywhere: bool = False,
     squad: Squad = None,
@@ -85,7 +85,8 @@ def share(
         The outcome, whose `repository` and `squad` are the insight's scope. In Python there is no
         current repository.
     """
-    superseded_ids = replacing.resolve_replaced_ids(peer, supersedes, text)
+    with blame_field("supersedes"):
+        superseded_ids = replacing.resolve_replaced_ids(peer, supersedes, text)
     for item_id in superseded_ids:
         check_may_withdraw(peer, item_id, "supersede")
     if superseded_ids and repository is None:

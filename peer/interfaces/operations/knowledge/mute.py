@@ -27,7 +27,13 @@ from soma_protocol.errors import NotFoundError, RuleError, UsageError
 )
 def mute(
     peer: LocalPeer,
-    subject: Annotated[str | None, Param(metavar="TOPIC|NAME|@CLUSTER")] = None,
+    subject: Annotated[
+        str | None,
+        Param(
+            metavar="TOPIC|NAME|@CLUSTER",
+            hint="A topic, a member or an @cluster. Leave it empty to list the muted ones.",
+        ),
+    ] = None,
     *,
     remove: bool = False,
 ) -> Result[list[str]]:

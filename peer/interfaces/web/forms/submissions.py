@@ -6,7 +6,6 @@ element `#form-error`, which the dashboard's script shows beside the field that 
 
 from __future__ import annotations
 
-import hashlib
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, nullcontext
@@ -24,7 +23,7 @@ from peer.bus.mail.attachments import AttachmentSource, format_file_name
 from peer.home.clock import SystemEntropy
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import pages
-from peer.interfaces.web.form_errors import ALLOW_SECRET, build_error_page
+from peer.interfaces.web.forms.wording import ALLOW_SECRET, build_error_page
 from peer.interfaces.web.models import (
     CommandOutput,
     Form,
@@ -141,7 +140,7 @@ async def _read_form(request: Request) -> AsyncIterator[UploadForm]:
         if data is None:
             raise _OversizedFormError(f"the text exceeds {MAX_BODY_BYTES >> 20} MiB", "shorten it")
         pairs = parse_qsl(data.decode(errors="replace"), keep_blank_values=True)
-        yield _build_form(request, dict(pairs), [])
+        yield _build_form(dict(pairs), [])
         return
     size = request.headers.get("content-length", "")
     is_bounded = size.isdecimal() and "transfer-encoding" not in request.headers
@@ -155,19 +154,13 @@ async def _read_form(request: Request) -> AsyncIterator[UploadForm]:
     try:
         texts = {name: text for name, text in fields.items() if isinstance(text, str)}
         files = [file for _, file in fields.multi_items() if isinstance(file, UploadFile)]
-        yield _build_form(request, texts, [file for file in files if file.filename])
+        yield _build_form(texts, [file for file in files if file.filename])
     finally:
         await fields.close()
 
 
-def _build_form(request: Request, texts: dict[str, str], files: list[UploadFile]) -> UploadForm:
-    # A form that is sent again with other input, as after the Back button, is a new submission.
-    fields = {name: text for name, text in texts.items() if name != "passphrase"}
-    content = request.url.path, sorted(fields.items()), [(f.filename, f.size) for f in files]
-    digest = hashlib.sha256(repr(content).encode()).hexdigest()[:24]
-    form = UploadForm(
-        texts, form=digest if texts.get("form") else SystemEntropy().random_bytes(12).hex()
-    )
+def _build_form(texts: dict[str, str], files: list[UploadFile]) -> UploadForm:
+    form = UploadForm(texts, form=texts.get("form") or SystemEntropy().random_bytes(8).hex())
     form.files = [
         AttachmentSource(format_file_name(file.filename or ""), partial(_read_upload, file))
         for file in files

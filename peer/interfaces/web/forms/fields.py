@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any, Literal, NamedTuple
 
 from peer.interfaces.operation import Operation
 from peer.interfaces.parameters import Parameter
-from peer.interfaces.web.form_errors import omit_options, replace_options
+from peer.interfaces.web.forms.wording import omit_options, replace_options
+from peer.interfaces.web.models import Choices
 
 Control = Literal["input", "textarea", "select", "checkbox", "file"]
-Choices = Mapping[str, str] | Iterable[str]  # The values, with or without their labels.
 
 
 class Field(NamedTuple):
@@ -90,7 +90,7 @@ def _build_field(
     if isinstance(value, list | tuple):
         value = ", ".join(value)
     text = "" if value is None or value is False else str(value)
-    if labels and not text and not (parameter.is_required and len(labels) == 1):
+    if labels and text not in labels and not (parameter.is_required and len(labels) == 1):
         labels = {"": "Choose…" if parameter.is_required else "None"} | labels
     control = "select" if labels else _choose_control(parameter)
     help = parameter.details.hint

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
+from click import unstyle
+
+from peer.interfaces.formatting.output import MARGIN
 from peer.interfaces.parameters import Parameter
 from peer.interfaces.web.models import Form, Page
 from soma_protocol.errors import SecretError, SomaError
@@ -23,7 +26,7 @@ def find_named_parameter(text: str, parameters: Sequence[Parameter]) -> Paramete
 
 def replace_options(text: str, parameters: Sequence[Parameter]) -> str:
     """Replace the options of some parameters with their labels, except in a quoted command."""
-    parts = re.split(r"(`peer [^`]*`)", text)
+    parts = re.split(r"(`peer [^`]*`|(?<=: )peer .*)", text)
     for parameter in (each for each in parameters if each.is_option):
         values = [*parameter.choices, *filter(None, [parameter.details.metavar])]
         value = f"(?: ({'|'.join(map(re.escape, values))})\\b)?" if values else "()"
@@ -43,6 +46,26 @@ def omit_options(text: str) -> str:
     return "; ".join([first, *(clause for clause in others if not _OPTION.search(clause))])
 
 
+def reword_output(lines: Iterable[str], parameters: Sequence[Parameter]) -> str:
+    """Return a command's output without the advice that needs an option. Quotations are kept."""
+    reworded = []
+    for line in map(unstyle, lines):
+        if MARGIN in line:
+            reworded.append(line)
+        elif not (
+            _OPTION.search(text := omit_options(replace_options(line, parameters))) and reworded
+        ):
+            reworded.append(text)
+    return "\n".join(reworded)
+
+
+def replace_placeholders(text: str, parameters: Sequence[Parameter]) -> str:
+    """Replace the placeholders of positional parameters in a help text, such as TEXT."""
+    labels = {each.name.upper(): each.label for each in parameters if not each.is_option}
+    labels = {name: f"“{label}”" for name, label in labels.items() if name != label}
+    return re.sub(r"\b[A-Z]+\b", lambda match: labels.get(match[0], match[0]), text)
+
+
 def build_error_page(error: SomaError, form: Form) -> Page:
     """Build the page that reports an error, and gives back the input of the form that failed."""
     omitted = {*_UNTYPED_FIELDS, *form.get("fixed", "").split()}
@@ -53,7 +76,9 @@ def build_error_page(error: SomaError, form: Form) -> Page:
         "field": error.field or ("text" if is_secret and "text" in form else ""),
         "is_secret": is_secret,
         "texts": [
-            value for name, value in form.items() if name not in omitted and value not in ("", "on")
+            value
+            for name, value in form.items()
+            if name not in omitted and value.strip() not in ("", "on")
         ],
     }
     return Page("error.html", "", "That did not work", values)

@@ -1,0 +1,1 @@
+"""The fields, wording and submission of the dashboard's forms."""
