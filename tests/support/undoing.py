@@ -31,7 +31,11 @@ class Clerk:
         laptop.add_agent("clerk")
 
     def take_turn(
-        self, files: Mapping[str, str | None], action: Callable[[], object] = lambda: None
+        self,
+        files: Mapping[str, str | None],
+        action: Callable[[], object] = lambda: None,
+        *,
+        is_interrupted: bool = False,
     ) -> Any:
         def work(turn: Turn) -> str:
             self.notices = [(row.turn, row.event) for row in turn.briefing.file_notices]
@@ -40,6 +44,9 @@ class Clerk:
             action()
             write_files(self.directory, files)
             tracking.finish_tracking(agent)
+            if is_interrupted:
+                self.laptop("agent", "pause", "clerk")
+                raise RuntimeError("stopped")
             return "Tidied."
 
         self.laptop("send", "clerk", "Tidy up.", "--kind", "question")
@@ -47,7 +54,7 @@ class Clerk:
         with self.laptop.open("clerk") as agent:
             run_turn_in_process(agent, work, Peer.from_local)
         turn = self.log()[-1]
-        assert turn["outcome"] == "done", turn["error"]
+        assert turn["outcome"] == ("failed" if is_interrupted else "done"), turn["error"]
         return turn
 
     def log(self, *arguments: str) -> Any:

@@ -66,7 +66,7 @@ from peer.interfaces.web.paging import choose_paging, parse_number
 from peer.platform.encoding import decode_bytes, decode_ending
 from peer.platform.untrusted_files import open_untrusted_file
 from peer.service.tick.agents import tick_agent
-from peer.trust.approvals.decisions import list_pending, list_rules
+from peer.trust.approvals.decisions import list_in_transit, list_pending, list_rules
 from soma_protocol.errors import HomeError, NotFoundError, SomaError
 from soma_protocol.records import replace
 
@@ -90,7 +90,7 @@ def build_agent_page(peer: Peer, request: PageRequest) -> Page:
     if agent is None:
         raise NotFoundError(f"you have no agent named {name}", "choose one under Team")
     chat = _describe_chat(host, name, request)
-    pending = [each for each in list_pending(host) if each.agent == name]
+    pending = [each for each in (*list_pending(host), *list_in_transit(host)) if each.agent == name]
     approval_paging = choose_paging(request, len(pending), MAX_LISTED, "approvals")
     approvals = approval_paging.select(pending)
     rules = [rule for rule in list_rules(host) if rule.agent == name]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer import Peer
+from peer import Peer, Turn
 from peer.agents.snapshots import scan, tracking, undo
 from peer.agents.turn import run_turn_in_process
 from peer.home.agent_programs import PROGRAM_MARKERS
@@ -242,3 +242,32 @@ def test_dashboard_applies_only_the_undo_that_it_has_shown(clerk: Clerk) -> None
     web.post(path, digest=digest)
     web.post(path, 409, digest=digest)  # A second window must not take back the undo.
     assert clerk.read() == before
+
+
+def test_undo_says_that_a_request_runs_again_only_while_it_will(clerk: Clerk) -> None:
+    def undo_turn(number: str) -> str:
+        result = clerk.laptop("agent", "undo", "clerk", "--turn", number, "--yes")
+        return result.stdout + result.stderr
+
+    clerk.take_turn({"a": "1"})
+    turn = clerk.take_turn({"b": "1"}, is_interrupted=True)
+    assert "its request" not in undo_turn("1")
+    for _ in ("undo", "redo"):
+        assert "its request will run again when clerk is resumed" in undo_turn("2")
+    clerk.laptop("request", "cancel", turn["request"])
+    assert "its request" not in undo_turn("2")
+
+
+def test_undo_says_that_a_waiting_request_continues(clerk: Clerk) -> None:
+    def ask(turn: Turn) -> None:
+        tracking.begin_tracking(agent, 1, str(clerk.directory), [])
+        write_files(clerk.directory, {"a": "1"})
+        tracking.finish_tracking(agent)
+        turn.ask("kay", "Is this right?")
+
+    clerk.laptop("send", "clerk", "Tidy up.", "--kind", "question")
+    clerk.laptop("tick")
+    with clerk.laptop.open("clerk") as agent:
+        run_turn_in_process(agent, ask, Peer.from_local)
+    page = WebClient(clerk.laptop).log_in().get("/agents/clerk/undo/1")
+    assert "Its request will continue when its wait is over" in page

@@ -58,7 +58,7 @@ def test_message_is_queued_then_delivered_and_fails_if_its_recipient_is_removed(
     away.rename(cli.share)
     cli("tick", "--as", "kay")
     assert list_states(web.get("/messages")) == ["delivered"]
-    cli("member", "revoke", "core", "--yes")
+    cli("member", "revoke", "core")
     cli("tick", "--as", "kay")
     page = web.get("/messages")
     assert list_states(page) == ["failed"]
@@ -121,8 +121,8 @@ def test_chat_reaches_its_first_message_past_the_mail_of_programs(laptop: Machin
         send_items(host, ["clerk"], [Note(text="automatic")] * 70, depth=1)
     web = WebClient(laptop).log_in()
     pages = list(walk(web, "/agents/clerk", "chat"))
-    numbers = [int(each) for page in pages[::-1] for each in re.findall(r">line-(\d+)\.", page)]
-    assert numbers == list(range(45))
+    numbers = re.findall(r'"own-text" dir="auto">line-(\d+)', "".join(pages[::-1]))
+    assert list(map(int, numbers)) == list(range(45))
     [link] = re.findall(r'href="([^"]+)">Read all of it', pages[0])
     assert web.get(link) == notes
     web.get("/agents/clerk/notes/agent.toml", 404)
@@ -131,7 +131,8 @@ def test_chat_reaches_its_first_message_past_the_mail_of_programs(laptop: Machin
 def test_order_and_message_for_another_machine_show_their_progress(laptop: Machine) -> None:
     server = laptop.invite("server", "--mine")
     server.add_agent("clerk")
-    for machine in (laptop, server, laptop, server, laptop):
+    laptop("member", "admit", "clerk")
+    for machine in (server, laptop, server, laptop):
         machine("tick")
     web = WebClient(laptop).log_in()
 
@@ -154,7 +155,8 @@ def test_order_and_message_for_another_machine_show_their_progress(laptop: Machi
 def test_file_of_an_agent_on_another_machine_comes_from_its_copy(laptop: Machine) -> None:
     server = laptop.invite("server", "--mine")
     server.add_agent("clerk")
-    for machine in (laptop, server, laptop, server, laptop):
+    laptop("member", "admit", "clerk")
+    for machine in (server, laptop, server, laptop):
         machine("tick")
     WebClient(server, "server").log_in().client.post(
         "/agents/clerk/send", files={"files": ("a.txt", b"prices")}, headers={"origin": ORIGIN}

@@ -57,7 +57,7 @@ def fit_messages(
         spare -= _ATTACHMENT_BYTES + 4 * len(file["name"].encode())
     shown = []
     for message in reversed(messages):
-        share = _MIN_MESSAGE_BYTES + max(spare, 0) * 2 // 3
+        share = _MIN_MESSAGE_BYTES + max(spare, 0) * 4 // 5
         used = action_count = 0
         for line in message.action_lines:
             size = len(render_plain(line).encode()) + len('<li data-outcome="refused"></li>')
