@@ -37,6 +37,7 @@ from typing import (
 from peer.home.agent_facts import load_turn_origin
 from peer.home.caller import Caller, get_agent_name
 from peer.home.extension_points import list_manifests
+from peer.home.validation import blame_field
 from peer.interfaces.parameters import Parameter, Upload, list_parameters
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
@@ -218,12 +219,11 @@ class Operation[S, **P, T]:
         values = {}
         for parameter in self.parameters:
             value = arguments.get(parameter.name)
+            if value is None and via == "form" and parameter.is_required_in_form:
+                with blame_field(parameter.name):
+                    raise UsageError(f"“{parameter.label}” is empty", "fill it in")
             if value is None and parameter.is_required:
-                error = UsageError(f"no {parameter.name} given; see `peer {self.words} --help`")
-                if via == "form":
-                    error = UsageError(f"“{parameter.label}” is empty", "fill it in")
-                error.field = parameter.name
-                raise error
+                raise UsageError(f"no {parameter.name} given; see `peer {self.words} --help`")
             if value is None or value == parameter.default:
                 continue
             if parameter.details.is_user_only and (is_agent or via not in (None, "form")):

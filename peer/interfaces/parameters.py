@@ -81,6 +81,11 @@ class Parameter(NamedTuple):
         return self.default is inspect.Parameter.empty
 
     @property
+    def is_required_in_form(self) -> bool:
+        """Whether a form needs it. That includes a main text, which a command may leave out."""
+        return self.is_required or (self.details.is_text and not self.is_option)
+
+    @property
     def is_flag(self) -> bool:
         """Whether it is either on or off."""
         return self.kind is bool
@@ -98,7 +103,8 @@ class Parameter(NamedTuple):
     @property
     def label(self) -> str:
         """The name of its field in a form."""
-        return self.details.label or self.name.removeprefix("is_").replace("_", " ").capitalize()
+        words = self.name.removeprefix("is_").replace("_", " ")
+        return self.details.label or ("ID" if words == "id" else words.capitalize())
 
     @property
     def has_field(self) -> bool:
@@ -202,7 +208,7 @@ def parse_peer(text: str) -> str:
         raise UsageError(f"{error.reason}; run `peer member list` to list the members") from error
 
 
-Id = Annotated[str, Param(metavar="ID", parse=parse_id, label="ID")]
+Id = Annotated[str, Param(metavar="ID", parse=parse_id)]
 Text = Annotated[str, Param(metavar="TEXT", parse=validate_text, is_text=True)]
 Line = Annotated[str, Param(metavar="TEXT", parse=parse_line, is_text=True)]
 Reason = Annotated[str, Param(metavar="TEXT", is_text=True)]

@@ -17,6 +17,7 @@ from peer.home.caller import get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
+from peer.home.validation import blame_field
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.home_peers import open_home_peer
 from peer.trust.governance.squads import is_squad_address, list_squad_addressees
@@ -62,6 +63,7 @@ def format_recipient(peer: LocalPeer, recipient: Recipient) -> str:
     return f"{name}/{recipient.session}" if recipient.session else name
 
 
+@blame_field("to")
 def resolve_recipients(
     peer: LocalPeer,
     authorization: Authorization,

@@ -54,13 +54,13 @@ def submit_form(peer: Peer, form: Form, path: str) -> FormResult:
         lines, problems = _run(peer, operation, arguments, form.get("passphrase", ""))
     except SomaError as error:
         error.field = error.field or _find_field(operation, arguments, form, error)
-        error.args = (replace_options(str(error), operation.parameters),)
+        error.args = (replace_options(str(error), operation),)
         raise
     first_id = next((line for line in lines if isinstance(line, IdLine)), "")
     next_path = choose_next_path(form.get("next", "").replace("{id}", first_id), "/run")
     is_command = next_path == "/run"
     lines = [line for line in lines if is_command or not isinstance(line, IdLine)]
-    text = reword_output([*lines, *problems], operation.parameters)
+    text = reword_output([*lines, *problems], operation)
     if is_command:
         now_ms = peer.local.clock.wall_ms()
         output = CommandOutput(operation.words, text or "No output.", now_ms, bool(problems))
@@ -104,8 +104,12 @@ def _find_field(
 ) -> str:
     """Return the field that an error concerns, or "" if it concerns the whole form.
 
-    A secret is in the text. An unknown name, or an empty form, concerns the first parameter. Other
-    invalid input is in the field of the first option that the error has, or in the only filled one.
+    A secret is in the text. Otherwise the first rule that applies decides:
+
+    1. Invalid input is in the field of the first option that the error has.
+    2. The error quotes the value of exactly one field.
+    3. An unknown name, or an empty form, concerns the first parameter.
+    4. Only one field is filled.
     """
     fixed = form.get("fixed", "").split()
     shown = [each for each in operation.parameters if each.name not in fixed]
@@ -114,10 +118,18 @@ def _find_field(
         return next((each.name for each in typed if each.details.is_text), "")
     if not isinstance(error, UsageError | NotFoundError):
         return ""
+    if isinstance(error, UsageError) and (parameter := find_named_parameter(str(error), shown)):
+        return parameter.name
+    quoted = [
+        each.name
+        for each in typed
+        if not (each.details.is_text or each.is_flag or each.is_multiple)
+        and re.search(rf"(?<![\w-]){re.escape(arguments[each.name])}(?![\w-])", error.problem)
+    ]
+    if len(quoted) == 1:
+        return quoted[0]
     if isinstance(error, NotFoundError) or not typed:
         return next((each.name for each in operation.parameters[:1] if each in shown), "")
-    if parameter := find_named_parameter(str(error), shown):
-        return parameter.name
     return typed[0].name if len(typed) == 1 else ""
 
 

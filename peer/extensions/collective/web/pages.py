@@ -25,6 +25,13 @@ MAX_DECIDED_VOTES = 5
 
 # A refresh writes to the home, which reloads an open page. Without a pause, that never ends.
 _REFRESH_PAUSE_MS = 10_000
+_SCOPED_FORMS = (
+    "halt",
+    "charter goal add",
+    "charter goal retire",
+    "charter value add",
+    "charter value retire",
+)
 
 
 def _list_votes(peer: Peer) -> list[Row]:
@@ -107,7 +114,7 @@ def _list_vote_choices(peer: Peer) -> FormChoices:
     return {"id": proposals} if proposals else None
 
 
-def _list_halt_choices(peer: Peer) -> FormChoices:
+def _list_scope_choices(peer: Peer) -> FormChoices:
     scopes = list_halt_scopes(peer)
     for cluster in [peer.identity.cluster, *list_network_clusters(peer.local)]:
         scopes.setdefault(f"*.{cluster}", f"The cluster {cluster}")
@@ -124,6 +131,9 @@ PAGES = Pages(
         "item.vote": "vote_item.html",
         "network.top": "clusters.html",
     },
-    choices={"charter vote cast": _list_vote_choices, "halt": _list_halt_choices},
+    choices={
+        "charter vote cast": _list_vote_choices,
+        **dict.fromkeys(_SCOPED_FORMS, _list_scope_choices),
+    },
     revisions={"team.html": _add_votes, "network.html": add_clusters},
 )

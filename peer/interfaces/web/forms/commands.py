@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Literal
 
 from peer.agents.status import list_agents
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import stewards
 from peer.interfaces.web.forms.wording import replace_placeholders
-from peer.interfaces.web.models import PAGES, FormChoices, Page, PageRequest
+from peer.interfaces.web.models import PAGES, Choices, FormChoices, Page, PageRequest
 from peer.interfaces.web.operation_forms import list_form_operations
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.goals import list_goals, list_values
 from peer.trust.governance.squads import is_owner_squad, list_own_squads
 from soma_protocol.names import describe_scope
 
@@ -20,23 +23,36 @@ _PRIORITIES = {"": "Default", "0": "0 (most urgent)", "1": "1", "2": "2", "3": "
 def build_commands_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page with the form of every operation that this peer can run."""
     steward = stewards.find_local_steward(peer)
-    listers = dict(_CHOICES)
-    for page_set in PAGES.load_all():
-        listers |= page_set.choices
+    tables = [_CHOICES, *(page_set.choices for page_set in PAGES.load_all())]
     latest = request.form_result.output if request.form_result else None
     commands = []
     for words, operation in list_form_operations().items():
         if operation.signs and steward is None:
             continue
-        choices = listers[words](peer) if words in listers else {}
+        choices = _merge(table[words](peer) for table in tables if words in table)
         output = request.outputs.get(words)
         if choices is not None or output:
             summary = replace_placeholders(operation.summary, operation.parameters)
             commands.append(
-                {"words": words, "summary": summary, "choices": choices, "output": output}
+                {
+                    "words": words,
+                    "summary": summary,
+                    "choices": choices,
+                    "output": output,
+                    "signs": operation.signs,
+                }
             )
     values = {"commands": commands, "steward": steward, "open_words": latest and latest.words}
     return Page("commands.html", "Commands", "Commands", values)
+
+
+def _merge(parts: Iterable[FormChoices]) -> FormChoices:
+    merged: dict[str, Choices] = {}
+    for choices in parts:
+        if choices is None:
+            return None
+        merged |= choices
+    return merged
 
 
 def _list_agent_choices(peer: Peer) -> FormChoices:
@@ -48,11 +64,22 @@ def _list_agent_choices(peer: Peer) -> FormChoices:
 
 
 def list_halt_scopes(peer: Peer) -> dict[str, str]:
-    """Return the label of each scope in this cluster that a steward can halt."""
+    """Return the label of each scope in this cluster that a halt or a charter can have."""
     cluster = peer.identity.cluster
     members = sorted(get_authorization(peer.local).active_members)
     scopes = {"": "The whole network", f"*.{cluster}": f"The cluster {cluster}"}
     return scopes | {f"{name}@{cluster}": name for name in members}
+
+
+def _list_scope_choices(peer: Peer) -> FormChoices:
+    return {"scope": list_halt_scopes(peer)}
+
+
+def _list_retirement_choices(peer: Peer, noun: Literal["goal", "value"]) -> FormChoices:
+    charters = get_authorization(peer.local).policy.charters
+    entries = list_goals(charters) if noun == "goal" else list_values(charters)
+    ids = {each["id"] for each in entries if each["id"]}
+    return {"id": sorted(ids), "scope": list_halt_scopes(peer)} if ids else None
 
 
 def _list_resume_choices(peer: Peer) -> FormChoices:
@@ -83,7 +110,11 @@ def _list_knowledge_choices(peer: Peer) -> FormChoices:
 _CHOICES: dict[str, Callable[[Peer], FormChoices]] = {
     "agent pause": _list_agent_choices,
     "agent resume": _list_agent_choices,
-    "halt": lambda peer: {"scope": list_halt_scopes(peer)},
+    "charter goal add": _list_scope_choices,
+    "charter goal retire": partial(_list_retirement_choices, noun="goal"),
+    "charter value add": _list_scope_choices,
+    "charter value retire": partial(_list_retirement_choices, noun="value"),
+    "halt": _list_scope_choices,
     "knowledge add": _list_knowledge_choices,
     "knowledge ask": _list_knowledge_choices,
     "resume": _list_resume_choices,

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Literal, NamedTuple
 
 from peer.interfaces.operation import Operation
-from peer.interfaces.parameters import Parameter
+from peer.interfaces.parameters import Parameter, parse_line
 from peer.interfaces.web.forms.wording import omit_options, replace_options
 from peer.interfaces.web.models import Choices
 
@@ -95,7 +95,7 @@ def _build_field(
     control = "select" if labels else _choose_control(parameter)
     help = parameter.details.hint
     if help is None:
-        help = omit_options(replace_options(parameter.help, operation.parameters))
+        help = omit_options(replace_options(parameter.help, operation))
     if parameter.is_multiple and control == "input":
         help = f"{help} Separate several with commas.".lstrip()
     attributes = _describe_number(parameter) if parameter.kind in (int, float) else {}
@@ -104,7 +104,7 @@ def _build_field(
         control,
         parameter.label,
         help,
-        parameter.is_required,
+        parameter.is_required_in_form,
         text,
         labels,
         attributes,
@@ -116,7 +116,8 @@ def _choose_control(parameter: Parameter) -> Control:
         return "file"
     if parameter.is_flag:
         return "checkbox"
-    return "textarea" if parameter.details.is_text and not parameter.is_option else "input"
+    is_long = parameter.details.is_text and parameter.details.parse is not parse_line
+    return "textarea" if is_long and not parameter.is_option else "input"
 
 
 def _describe_number(parameter: Parameter) -> dict[str, object]:

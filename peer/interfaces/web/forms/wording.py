@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from typing import Any
 
 from click import unstyle
 
 from peer.interfaces.formatting.output import MARGIN
+from peer.interfaces.operation import Operation
 from peer.interfaces.parameters import Parameter
 from peer.interfaces.web.models import Form, Page
 from soma_protocol.errors import SecretError, SomaError
 
 ALLOW_SECRET = "allow_secret"
 _OPTION = re.compile(r"(?<![\w'\"-])--[a-z][a-z-]*")
+_COMMAND = re.compile(r"(`peer [^`]*`|(?<=: )peer .*)")
+# An option, or a command with a placeholder such as NAME.
+_SYNTAX = re.compile(rf"{_OPTION.pattern}|(?:`|: )peer [^`]* [A-Z]{{2,}}\b")
 _ASIDE_WITH_OPTION = re.compile(rf" \([^()]*{_OPTION.pattern}[^()]*\)")
 _UNTYPED_FIELDS = ("form", "next", "fixed", "passphrase", ALLOW_SECRET)
 
@@ -24,10 +29,17 @@ def find_named_parameter(text: str, parameters: Sequence[Parameter]) -> Paramete
     return next(filter(None, map(by_option.get, _OPTION.findall(text))), None)
 
 
-def replace_options(text: str, parameters: Sequence[Parameter]) -> str:
-    """Replace the options of some parameters with their labels, except in a quoted command."""
-    parts = re.split(r"(`peer [^`]*`|(?<=: )peer .*)", text)
-    for parameter in (each for each in parameters if each.is_option):
+def replace_options(text: str, operation: Operation[Any, ..., Any]) -> str:
+    """Replace an operation's options with the labels of their fields, except in other commands."""
+    options = {each.option: each for each in operation.parameters if each.is_option}
+
+    def name_fields(command: re.Match[str]) -> str:
+        named = [options[each] for each in _OPTION.findall(command[0]) if each in options]
+        is_own = command[0].startswith(f"`peer {operation.words} ")
+        return " and ".join(f"“{each.label}”" for each in named) if is_own and named else command[0]
+
+    parts = _COMMAND.split(_COMMAND.sub(name_fields, text))
+    for parameter in options.values():
         values = [*parameter.choices, *filter(None, [parameter.details.metavar])]
         value = f"(?: ({'|'.join(map(re.escape, values))})\\b)?" if values else "()"
         pattern = re.compile(rf"`?(?<![\w'\"-]){parameter.option}(?![\w-]){value}`?")
@@ -41,20 +53,18 @@ def replace_options(text: str, parameters: Sequence[Parameter]) -> str:
 
 
 def omit_options(text: str) -> str:
-    """Return a message without the advice that needs an option. Its first clause always stays."""
+    """Return a message without advice in the command line's syntax, except its first clause."""
     first, *others = _ASIDE_WITH_OPTION.sub("", text).split("; ")
-    return "; ".join([first, *(clause for clause in others if not _OPTION.search(clause))])
+    return "; ".join([first, *(clause for clause in others if not _SYNTAX.search(clause))])
 
 
-def reword_output(lines: Iterable[str], parameters: Sequence[Parameter]) -> str:
-    """Return a command's output without the advice that needs an option. Quotations are kept."""
-    reworded = []
+def reword_output(lines: Iterable[str], operation: Operation[Any, ..., Any]) -> str:
+    """Return an operation's output without advice in the command line's syntax."""
+    reworded: list[str] = []
     for line in map(unstyle, lines):
-        if MARGIN in line:
-            reworded.append(line)
-        elif not (
-            _OPTION.search(text := omit_options(replace_options(line, parameters))) and reworded
-        ):
+        is_quotation = MARGIN in line
+        text = line if is_quotation else omit_options(replace_options(line, operation))
+        if is_quotation or not reworded or not _SYNTAX.search(text):
             reworded.append(text)
     return "\n".join(reworded)
 
