@@ -91,4 +91,4 @@ def test_form_cannot_name_a_file(cli: PeerCli) -> None:
     key = next(cli.home.glob("stewards/*/key"))
     client.post("/run/send", 400, to="scout", text="a file", attach=str(key))
     assert cli("message", "trace", "--as", "core", "--json").json == []
-    assert 'name="attach"' not in client.get("/run")
+    assert '<input name="attach"' not in client.get("/run")  # A file is uploaded instead.

@@ -383,7 +383,7 @@ def test_form_submitted_repeatedly_is_executed_once(
 def test_failed_form_shows_error_and_preserves_submitted_text(kay: WebClient) -> None:
     body = kay.post("/run/send", 404, form="1", to="nobody-here", text="a long <i>letter</i>")
     assert "a long &lt;i&gt;letter&lt;/i&gt;" in body
-    assert "no text given" in kay.post("/run/send", 400, form="1", to="core", text=" ")
+    assert "“Text” is empty" in kay.post("/run/send", 400, form="1", to="core", text=" ")
     kay.post("/run/send", 413, text="x" * 2_000_000)
     kay.post("/knowledge/aaaaaaaa/explode", 404, form="1")
     kay.post("/peers/core/explode", 404, form="1")
@@ -415,7 +415,7 @@ def test_steward_form_requires_passphrase_and_never_stores_it(tmp_path: Path) ->
     for wrong in ("", "wrong-horse"):
         body = kay.post(
             "/run/halt",
-            409,
+            400,
             form="1",
             passphrase=wrong,
             reason="a test",
