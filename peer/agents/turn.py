@@ -455,9 +455,7 @@ class Turn[PeerT]:
         """Search the team's knowledge and the agent's own past, and return the best twenty hits.
 
         The past is its mail, actions, summaries and Markdown files. Not every word has to match.
-
-        Raises:
-            UsageError: The query has no words, or over 1,000 characters.
+        A query without words lists the newest knowledge. Only 1,000 characters count.
         """
         local = self._operations.local
         scorer = ReputationScorer(local.home, local.address)

@@ -12,8 +12,6 @@ from peer.agents.requests.records import TeamRecords
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.curation import usage
 from peer.knowledge.insights.curation.usage import InsightUsage, ShowingStore
-from peer.knowledge.insights.models import KnowledgeItem, describe_items
-from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 
@@ -41,14 +39,11 @@ def describe_usage(peer: LocalPeer, ids: Collection[str]) -> dict[str, InsightUs
     return usages
 
 
-def list_shown_insights(peer: LocalPeer, limit: int) -> list[KnowledgeItem]:
-    """Return the insights that the user's agents were shown, with the most recently shown first."""
-    latest = _read_agents(peer, lambda store: store.list_latest(limit))
+def list_shown_ids(peer: LocalPeer) -> list[str]:
+    """Return the ids of the insights that the user's agents were shown, the latest first."""
+    latest = _read_agents(peer, ShowingStore.list_latest)
     showings = sorted((showing for rows in latest.values() for showing in rows), reverse=True)
-    ids = list(dict.fromkeys(id for _, id in showings))[:limit]
-    nodes = peer.home[KnowledgeStore].get_many(ids)
-    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
-    return describe_items(beliefs, (nodes[id] for id in ids if id in nodes))
+    return list(dict.fromkeys(id for _, id in showings))
 
 
 def _read_agents[T](peer: LocalPeer, query: Callable[[ShowingStore], T]) -> dict[str, T]:

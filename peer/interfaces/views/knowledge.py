@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import partial
 from heapq import merge
 
@@ -15,11 +15,9 @@ from peer.home.local_peer import LocalPeer
 from peer.knowledge.hooks import KnowledgeHooks, PathHistory, PrivateRecord, open_semantic_search
 from peer.knowledge.insights.curation.caveats import list_caveats
 from peer.knowledge.insights.disputes import Disputes
-from peer.knowledge.insights.models import KnowledgeItem, describe_items
 from peer.knowledge.insights.private_search import RecordFilter
 from peer.knowledge.insights.provenance import InsightExplanation, Provenance
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallResult
-from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.insights.scope import describe_caller
 from peer.knowledge.insights.visibility import build_owner_beliefs, filter_searchable
 from peer.trust.governance.squads import load_own_memberships
@@ -72,20 +70,6 @@ def search_knowledge(
 def open_disputes(peer: LocalPeer) -> Disputes:
     """Return the objections and corrections that the caller may see."""
     return Disputes(peer, for_person=not peer.caller.is_agent)
-
-
-def add_corrections(peer: LocalPeer, insights: Sequence[KnowledgeItem]) -> list[KnowledgeItem]:
-    """Return a list of insights for the user, in which each one follows its corrections."""
-    disputes = open_disputes(peer)
-    stored = peer.home.nodes.get_many([insight.id for insight in insights])
-    scope = replace(build_scope(peer, None), any_repository=True)
-    nodes = disputes.put_corrections_first(
-        [stored[insight.id] for insight in insights if insight.id in stored],
-        partial(disputes.list_corrections, scope=scope),
-        are_rivals=lambda disputed, other: False,  # Without a query, nothing relates them.
-    )
-    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
-    return describe_items(beliefs, nodes)
 
 
 def _open_history(peer: LocalPeer) -> PathHistory | None:

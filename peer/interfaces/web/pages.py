@@ -2,7 +2,7 @@
 
 The data comes from the same calls as the `--json` output. Templates escape everything and show
 other peers' text as quotations. A page's title states its most serious problem first. Forms are
-handled in `peer.interfaces.web.actions`.
+received in `peer.interfaces.web.submissions`.
 """
 
 from __future__ import annotations
@@ -31,8 +31,6 @@ from peer.interfaces.web import (
     charts,
     filters,
     graphs,
-    insight_forms,
-    knowledge,
     messages,
     network,
     operation_forms,
@@ -43,6 +41,7 @@ from peer.interfaces.web import (
 from peer.interfaces.web.forms.commands import build_commands_page
 from peer.interfaces.web.forms.fields import list_fields, make_form_id
 from peer.interfaces.web.forms.wording import build_error_page
+from peer.interfaces.web.knowledge import routes as knowledge_routes
 from peer.interfaces.web.mail import attachments
 from peer.interfaces.web.markdown import render_markdown
 from peer.interfaces.web.models import (
@@ -71,9 +70,7 @@ _CORE_PAGES = Pages(
         "/messages": messages.build_messages_page,
         "/messages/new": messages.build_compose_page,
         "/messages/{id}": messages.build_messages_page,
-        "/knowledge": knowledge.build_knowledge_page,
-        "/knowledge/graph": knowledge.build_graph_page,
-        "/knowledge/{id}": knowledge.build_insight_page,
+        **knowledge_routes.PAGE_ROUTES,
         "/network": network.build_network_page,
         "/spending": spending.build_usage_page,
         "/run": build_commands_page,
@@ -86,7 +83,7 @@ _CORE_PAGES = Pages(
         "/approvals/{id}/{decision}": approvals.decide_approval,
         "/charter/goals": charter.add_goal,
         "/charter/values": charter.add_value,
-        **insight_forms.FORM_ROUTES,
+        **knowledge_routes.FORM_ROUTES,
         "/agents/{name}/send": agent.send_message,
     },
     files={

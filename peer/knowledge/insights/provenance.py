@@ -18,10 +18,9 @@ from peer.knowledge.insights.curation.caveats import Caveat
 from peer.knowledge.insights.curation.usage import InsightUsage
 from peer.knowledge.insights.models import KnowledgeItem
 from peer.knowledge.storage.graph import KnowledgeStore
-from peer.trust.governance.muting import list_muted
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.knowledge import Belief, EdgeKind, IncomingEdge
-from soma_protocol.messages import Answer, Insight
+from soma_protocol.messages import Insight
 from soma_protocol.opinion import discount_stance
 from soma_protocol.records import record
 
@@ -70,35 +69,20 @@ class Provenance:
         self._beliefs = beliefs
         self._knowledge = beliefs.home[KnowledgeStore]
 
-    def count_topics(self) -> dict[str, int]:
-        """Return the number of insights on each unmuted topic, the largest first."""
-        muted = list_muted(self._beliefs.home)
-        return {
-            topic: count for topic, count in self._knowledge.count_by_topic() if topic not in muted
-        }
-
-    def list_newest_insights(self, topics: Sequence[str], max_rows: int) -> list[KnowledgeItem]:
-        """Return the newest insights on some topics, or else the newest published items."""
-        if topics:
-            nodes = self._knowledge.list_by_topics(topics, max_rows)
-        else:
-            # Agents write many answers, which therefore get only the room that insights leave.
-            nodes = self._knowledge.list_by_author(None, (Insight.kind,), max_rows)
-            answers = self._knowledge.list_by_author(None, (Answer.kind,), max_rows - len(nodes))
-            nodes += [answer for answer in answers if not answer.is_direct]
-        return models.describe_items(self._beliefs, nodes)
-
     def list_references(self, insight_id: str) -> list[str]:
         """Return the ids of the items that an insight answers, supersedes or derives from."""
         node = self._knowledge.get(insight_id)
         links = self._knowledge.get_outgoing_links(0 if node is None else node.row_id)
         return [target for _, target in links]
 
-    def explain_insight(self, prefix: str) -> InsightExplanation:
+    def explain_insight(
+        self, prefix: str, max_listed: int | None = MAX_LISTED_ITEMS
+    ) -> InsightExplanation:
         """Explain the belief in an insight: each opinion on it and the sources that it cites.
 
         Args:
             prefix: The start of the insight's id.
+            max_listed: The limit on each list, or None for all rows.
 
         Raises:
             NotFoundError: No item has that prefix.
@@ -114,7 +98,7 @@ class Provenance:
         links = self._knowledge.get_outgoing_links(node.row_id)
         replacement_ids = [edge.id for edge in edges if edge.link == "supersedes"]
         derived_ids = [edge.id for edge in edges if edge.link == "derived-from"]
-        statements, omitted = self._list_statements(node, belief, edges)
+        statements, omitted = self._list_statements(node, belief, edges, max_listed)
         body = node.item.body
         return InsightExplanation(
             **models.build_item_fields(self._beliefs, node, belief, topics),
@@ -127,12 +111,12 @@ class Provenance:
             valid_until=_format_optional_timestamp(getattr(body, "valid_until", None)),
             opinions=tuple(statements),
             sources=tuple(self._summarize(target) | {"link": link} for link, target in links),
-            replaced_by=tuple(map(self._summarize, replacement_ids[:MAX_LISTED_ITEMS])),
-            derived=tuple(map(self._summarize, derived_ids[:MAX_LISTED_ITEMS])),
+            replaced_by=tuple(map(self._summarize, replacement_ids[:max_listed])),
+            derived=tuple(map(self._summarize, derived_ids[:max_listed])),
             omitted={
                 "opinions": omitted,
-                "replaced_by": max(len(replacement_ids) - MAX_LISTED_ITEMS, 0),
-                "derived": max(len(derived_ids) - MAX_LISTED_ITEMS, 0),
+                "replaced_by": len(replacement_ids) - len(replacement_ids[:max_listed]),
+                "derived": len(derived_ids) - len(derived_ids[:max_listed]),
             },
         )
 
@@ -163,7 +147,7 @@ class Provenance:
         return {node.id: node for node in nodes}
 
     def _list_statements(
-        self, node: KnowledgeNode, belief: Belief, edges: list[IncomingEdge]
+        self, node: KnowledgeNode, belief: Belief, edges: list[IncomingEdge], max_listed: int | None
     ) -> tuple[list[Row], int]:
         """Describe the author's statement and each opinion, those that count first.
 
@@ -189,7 +173,7 @@ class Provenance:
             counted.add((edge.author, edge_stance > 0))
             opinions.append((edge, edge_stance, counts))
         opinions.sort(key=lambda opinion: not opinion[2])
-        listed = opinions[:MAX_LISTED_ITEMS]
+        listed = opinions[:max_listed]
         nodes = self._get_visible([edge.id for edge, _, _ in listed])
         rows = [
             self._describe_statement(

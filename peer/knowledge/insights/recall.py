@@ -128,7 +128,7 @@ class Query:
     """A knowledge search query. Fields that are None or empty do not restrict the search.
 
     Attributes:
-        text: The words to search for.
+        text: The words to search for. It is cut at `MAX_QUERY_CHARS`, and empty without words.
         author: A short name in the local cluster, or a full address.
         since: A duration such as `7d`. Times are those that the authors state.
         limit: The maximum number of hits.
@@ -144,7 +144,7 @@ class Query:
     private: bool = False
 
     def __post_init__(self) -> None:
-        """Raise `UsageError` if the query is invalid."""
+        """Normalize the text, and raise `UsageError` if the query is invalid."""
         check_utf8(self.text, "the query")
         check_utf8(self.author or "", "the author")
         known_kinds = (*SEARCHABLE_KINDS, *private_search.list_kinds())
@@ -157,10 +157,8 @@ class Query:
             raise UsageError(
                 f"the number of hits must be between 1 and {MAX_HITS}, not {self.limit}"
             )
-        if len(self.text) > MAX_QUERY_CHARS:
-            raise UsageError(f"the query is too long; give at most {MAX_QUERY_CHARS} characters")
-        if self.text.strip() and not self.words:
-            raise UsageError("the query has no words; include letters or digits")
+        text = self.text[:MAX_QUERY_CHARS]
+        object.__setattr__(self, "text", text if split_query(text) else "")
 
     @property
     def words(self) -> list[str]:

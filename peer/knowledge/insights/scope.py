@@ -14,6 +14,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.repository import identify_repository, normalize_url
 from peer.home.storage import Home
 from peer.knowledge.hooks import CallerContext, KnowledgeHooks
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_memberships, list_squad_addressees
 from peer.trust.policy import build_classifier
 from soma_protocol.errors import UsageError
@@ -121,6 +122,18 @@ def resolve_squad(peer: LocalPeer, squad: str | None, source_ids: Collection[str
     if chosen is None or _has_own_agent(peer, chosen):
         return chosen
     return check_own_squad(peer, chosen)
+
+
+def list_insight_squads(peer: LocalPeer) -> list[str]:
+    """Return the squads that `resolve_squad` accepts from a machine, without reading the folder."""
+    roster = get_authorization(peer).roster
+    classifier = build_classifier(peer)
+    squads = set(list_memberships(peer, peer.address))
+    for member in roster.members if roster else ():
+        is_further = member.active and not (member.pool or squads.issuperset(member.memberships))
+        if is_further and classifier.is_owners_agent(peer.full_address(member.name)):
+            squads.update(member.memberships)
+    return sorted(squads)
 
 
 def _has_own_agent(peer: LocalPeer, squad: str) -> bool:

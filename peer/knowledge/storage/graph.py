@@ -12,7 +12,6 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import Literal, NamedTuple
 
-from peer.home.storage.database import make_placeholders
 from peer.home.storage.nodes import (
     IS_OUTDATED_SQL,
     NOT_RETRACTED_SQL,
@@ -71,27 +70,6 @@ class OpinionRecord(NamedTuple):
 class KnowledgeStore(NodeStore):
     """The knowledge graph, with the queries for topics, questions and opinions."""
 
-    def list_by_topics(self, topics: Sequence[str], max_nodes: int) -> list[KnowledgeNode]:
-        """Return insights on any of some topics, newest first.
-
-        A fifth of the places go to the most endorsed, so that a flood cannot hide them. The rest go
-        to the newest, from all authors in turn.
-        """
-        condition = (
-            "kind = 'insight' AND row_id IN (SELECT node_row_id FROM node_topic"
-            f" WHERE topic IN ({make_placeholders(topics)}))"
-        )
-        quota = max_nodes // 5
-        return self._select_nodes(
-            f"row_id IN (SELECT row_id FROM node WHERE {condition}"
-            " AND supporter_count > 0 ORDER BY supporter_count DESC, row_id DESC LIMIT ?)"
-            f" OR {build_round_robin_clause(condition)} ORDER BY row_id DESC",
-            *topics,
-            quota,
-            *topics,
-            max_nodes - quota,
-        )
-
     def list_questions_for(self, address: str, max_nodes: int) -> list[KnowledgeNode]:
         """Return other peers' questions that are directed at an address, newest first.
 
@@ -123,6 +101,14 @@ class KnowledgeStore(NodeStore):
             " ON node.row_id = node_topic.node_row_id WHERE node.kind = 'insight' GROUP BY topic"
             " ORDER BY count(DISTINCT node.author) DESC, 2 DESC, topic"
         )
+
+    def count_insights_of(self, subject: str) -> int:
+        """Count the insights with this topic, author address or `@cluster`."""
+        where = "row_id IN (SELECT node_row_id FROM node_topic WHERE topic = ?)"
+        if "@" in subject:
+            where = "substr(author, instr(author, '@')) = ?" if subject[0] == "@" else "author = ?"
+        sql = f"SELECT count(*) FROM node WHERE kind = 'insight' AND {where}"
+        return self._db.read_int(sql, subject)
 
     def has_subject(self, subject: str) -> bool:
         """Return whether any node has this topic, author address or `@cluster`."""

@@ -128,6 +128,29 @@ class NodeFilter:
         fields = (b'"agent":"', b'"task":"', b'"is_agent_memory":true')
         self._add("(instr(data, ?) OR instr(data, ?) OR instr(data, ?))", *fields)
 
+    def restrict_to_words(self, words: Iterable[str]) -> None:
+        """Keep only the nodes that contain any of some words. The index must be up to date."""
+        matches = "SELECT rowid FROM knowledge_fts WHERE knowledge_fts MATCH ?"
+        self._add(f"node.row_id IN ({matches})", _match_any(words))
+
+    def restrict_to_ids(self, ids: Iterable[str]) -> None:
+        """Keep only the nodes with these item ids."""
+        self._add("node.id IN (SELECT value FROM json_each(?))", json.dumps(list(ids)))
+
+    def exclude_ids(self, ids: Iterable[str]) -> None:
+        """Exclude the nodes with these item ids."""
+        self._add("node.id NOT IN (SELECT value FROM json_each(?))", json.dumps(list(ids)))
+
+    def exclude_mail(self) -> None:
+        """Exclude the direct messages, except the answers to published questions."""
+        self._add(
+            "(node.audience IN ('all', 'restricted') OR node.kind = 'answer' AND EXISTS (SELECT 1"
+            " FROM node AS parent WHERE parent.id"
+            " IN (json_extract(CAST(node.data AS TEXT), '$.re'),"
+            " json_extract(CAST(node.data AS TEXT), '$.thread')) AND +parent.kind = 'question'"
+            " AND parent.audience = 'all'))"
+        )
+
     def exclude_withdrawn(self) -> None:
         """Exclude the nodes that their authors retracted or superseded, and the copies of those."""
         self._add(f"NOT {IS_WITHDRAWN_SQL.format('node')} AND NOT {IS_STALE_COPY_SQL}")
@@ -451,13 +474,20 @@ class KnowledgeIndex(Store):
         """Return those of the row ids that pass a filter."""
         return list(self._get_authors(row_ids, node_filter))
 
-    def list_newest(self, node_filter: NodeFilter, max_hits: int) -> list[int]:
+    def filter_ids(self, ids: Sequence[str], node_filter: NodeFilter) -> list[str]:
+        """Return those of some item ids that pass a filter, in the same order."""
+        sql = f"SELECT node.id FROM node WHERE 1{node_filter.sql} AND node.id IN (:batch)"
+        passed = {row[0] for row in self._db.read_batched(sql, ids, *node_filter.values)}
+        return [id for id in ids if id in passed]
+
+    def list_newest(self, node_filter: NodeFilter, max_hits: int, offset: int = 0) -> list[int]:
         """Return the row ids of the searchable nodes that pass a filter, newest first."""
         rows = self._db.read(
             f"SELECT node.row_id FROM node WHERE node.kind IN ({_KINDS}){node_filter.sql}"
-            " ORDER BY node.row_id DESC LIMIT ?",
+            " ORDER BY node.row_id DESC LIMIT ? OFFSET ?",
             *node_filter.values,
             max_hits,
+            offset,
         )
         return [row[0] for row in rows]
 

@@ -71,8 +71,13 @@ def is_muted(home: Home, author: str, topics: Collection[str] = ()) -> bool:
         author: The author's full address.
         topics: The item's topics.
     """
-    targets = list_muted(home)
-    return bool(targets) and not {author, author[author.find("@") :], *topics}.isdisjoint(targets)
+    return bool(list_mutes_of(home, author, topics))
+
+
+def list_mutes_of(home: Home, author: str, topics: Collection[str]) -> list[str]:
+    """Return those of an author, its cluster and some topics that are muted."""
+    subjects = {author, author[author.find("@") :], *topics}
+    return [target for target in list_muted(home) if target in subjects]
 
 
 def filter_unmuted(home: Home, nodes: Sequence[KnowledgeNode]) -> list[KnowledgeNode]:

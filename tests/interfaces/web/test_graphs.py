@@ -9,7 +9,7 @@ import pytest
 
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.graphs import MAX_NODES, Edge, Node, draw_graph
-from peer.interfaces.web.knowledge import MAX_DRAWN_INSIGHTS, trace_insight
+from peer.interfaces.web.knowledge.graph import MAX_DRAWN_INSIGHTS, trace_insight
 from soma_protocol.messages import Insight
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.peer_cli import make_network
@@ -79,5 +79,6 @@ def test_knowledge_graph_draws_recent_insights_as_text_and_filters_by_topic(tmp_
         return re.findall(r'href="/knowledge/(\w{20,})"', page)
 
     assert len(list_drawn("")) == MAX_DRAWN_INSIGHTS
+    assert list_drawn("?page=2") == [oldest]
     assert list_drawn("?topic=old") == [oldest]
     assert list_drawn("?topic=unused") == []

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from peer import Peer, Turn
-from peer.interfaces.views.insight_usage import list_shown_insights
+from peer.interfaces.views.insight_usage import list_shown_ids
 from peer.knowledge.insights.curation.usage import InsightUsage
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.copies import Shop
@@ -66,14 +66,14 @@ def test_briefings_and_searches_of_other_agents_are_counted(team: Team) -> None:
 
     ask(team, "cleaner", search)
     assert get_usage(team, insight_id) == InsightUsage((), ("clerk",), ())
-    assert list_shown_insights(team["core"], 10) == []
+    assert list_shown_ids(team["core"]) == []
     ask(team, "clerk", search)
     ask(team, "clerk", lambda turn: turn.rate(insight_id, "outdated", "It has a new boiler."))
     team.api("clerk").recall("boiler")  # The owner searches, not the agent.
     [reader] = get_usage(team, insight_id).readers
     assert (reader.name, reader.briefings, reader.searches) == ("clerk", 2, 1)
     assert (reader.verdict, reader.reason) == ("outdated", "It has a new boiler.")
-    assert [item.id for item in list_shown_insights(team["core"], 10)] == [insight_id]
+    assert list_shown_ids(team["core"]) == [insight_id]
 
 
 def test_agent_is_not_told_the_usage_of_an_insight(team: Team) -> None:

@@ -156,9 +156,9 @@ class TestHits:
 
 @pytest.mark.parametrize(
     "fields",
-    [{"kinds": ("dispute",)}, {"limit": 0}, {"text": "!?"}, {"text": "x" * 1001}],
+    [{"kinds": ("dispute",)}, {"limit": 0}],
 )
-def test_query_with_invalid_kind_limit_or_text_raises_usage_error(fields: dict[str, Any]) -> None:
+def test_query_with_invalid_kind_or_limit_raises_usage_error(fields: dict[str, Any]) -> None:
     with pytest.raises(UsageError):
         Query(**fields)
 

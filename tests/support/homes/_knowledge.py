@@ -59,7 +59,10 @@ def list_incoming_links(owner: HomeOwner, item_id: str) -> list[IncomingEdge]:
 
 def list_nodes_on_topic(owner: HomeOwner, topic: str, limit: int = 9) -> list[KnowledgeNode]:
     """Return up to `limit` insights on a topic."""
-    return _get_home(owner)[KnowledgeStore].list_by_topics([topic], limit)
+    home = _get_home(owner)
+    row_ids = home[KnowledgeIndex].list_newest(NodeFilter(kinds=("insight",), topic=topic), limit)
+    nodes = home.nodes.get_by_row_ids(row_ids)
+    return [nodes[row_id] for row_id in row_ids]
 
 
 def count_search_hits(owner: HomeOwner, text: str) -> int:

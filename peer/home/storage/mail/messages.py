@@ -466,6 +466,18 @@ class MessageStore(Store):
             " WHERE is_local = 1 AND outgoing_page.acknowledged_at IS NULL) ORDER BY item.row_id"
         )
 
+    def list_unpublished(self, kinds: Sequence[str]) -> list[StoredMessage]:
+        """Return the local peer's held or queued publications of some kinds, newest first."""
+        return self._select(
+            f"+item.audience = 'all' AND +item.kind IN ({make_placeholders(kinds)})"
+            " AND item.row_id IN (SELECT row_id FROM item WHERE is_local = 1 AND state <> 'paged'"
+            " AND +state IN ('held', 'waiting') UNION SELECT item.row_id FROM outgoing_page"
+            " CROSS JOIN item USING (epoch, audience, seq) WHERE is_local = 1 AND +state = 'paged'"
+            " AND outgoing_page.audience = 'all' AND acknowledged_at IS NULL"
+            " AND delivered_at IS NULL) ORDER BY item.row_id DESC",
+            *kinds,
+        )
+
     def count_inbox(self, *, include_read: bool = False, row_ids: list[int] | None = None) -> int:
         """Count the messages that `list_inbox` returns when it has no limit."""
         where = _build_inbox_condition(include_read, row_ids)

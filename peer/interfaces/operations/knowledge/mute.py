@@ -54,7 +54,8 @@ def mute(
         if remove:
             raise UsageError("--remove needs a subject; `peer knowledge mute` lists the muted ones")
         return Result(list_muted(peer.home), list_muted(peer.home) or ["Nothing is muted"])
-    subject = _resolve_subject(peer, subject)
+    if not (remove and subject in list_muted(peer.home)):  # A member may now have a topic's name.
+        subject = _resolve_subject(peer, subject)
     set_muted_in_agents(peer.folder or "", [subject], remove=remove)
     changed = set_muted(peer.home, subject, remove=remove)
     if remove and not changed:

@@ -60,8 +60,9 @@ def recall(
         kinds: Only insight, answer, question, or a private kind such as turn.
         limit: Maximum number of results.
     """
+    text = " ".join(query)
     request = Query(
-        text=" ".join(query),
+        text=text,
         topic=None if topic is None else validate_topics(topic)[0],
         author=author,
         since=since,
@@ -77,6 +78,8 @@ def recall(
     muted = "" if results.hits or results.omitted else ", ".join(list_muted(peer.home))
     warning = f"hidden because muted: {muted}; unmute with `peer knowledge mute WHAT --remove`"
     notes = [warning] if muted else []
+    if text.strip() and not request.text:
+        notes.append("the query has no words, so the newest items are listed")
     if request.text and is_searched_above(peer) and (is_agent_home(peer.home) or not is_agent):
         notes.append("distant clusters were not searched; use `peer knowledge ask TEXT`")
     return Result(results, _format_results(results), notes)

@@ -7,13 +7,10 @@ from collections.abc import Collection
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.insights.curation.editing import is_editable
-from peer.knowledge.insights.models import KnowledgeItem, describe_items
 from peer.knowledge.insights.trust import filter_trustworthy, list_approved_ids
-from peer.knowledge.insights.visibility import build_owner_beliefs, is_external
+from peer.knowledge.insights.visibility import is_external
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.knowledge.storage.graph import KnowledgeStore
-from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
-from peer.trust.governance.muting import list_muted
 from soma_protocol.messages import Insight
 from soma_protocol.records import record
 
@@ -70,17 +67,6 @@ def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, Insigh
             is_approved=node.id in approved_ids,
         )
     return activities
-
-
-def list_learned(peer: LocalPeer, limit: int) -> list[KnowledgeItem]:
-    """Return the newest insights from agents' sessions and tasks."""
-    node_filter = NodeFilter(kinds=(Insight.kind,), public=True, muted=list_muted(peer.home))
-    node_filter.exclude_withdrawn()
-    node_filter.restrict_to_learned()
-    row_ids = peer.home[KnowledgeIndex].list_newest(node_filter, limit)
-    view = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
-    stored = peer.home.nodes.get_by_row_ids(row_ids)
-    return describe_items(view, (stored[row_id] for row_id in row_ids if row_id in stored))
 
 
 def _describe_origin(node: KnowledgeNode, body: Insight) -> str:

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.interfaces.views.knowledge import open_provenance
+from peer.interfaces.web.knowledge.selection import list_insights
+from peer.interfaces.web.models import PageRequest
 from peer.knowledge.insights.models import KnowledgeItem
 from soma_protocol.messages import Insight
 from tests.support.peer_cli import PeerCli, make_network
@@ -21,7 +22,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 def list_drawn(cli: PeerCli) -> list[KnowledgeItem]:
     with Peer.open(home=str(cli.home), name="core") as core:
-        return open_provenance(core.local).list_newest_insights(["metal"], 200)
+        return list(list_insights(core.local, PageRequest({"topic": "metal"}, {}), 200).items)
 
 
 def list_metal(cli: PeerCli) -> list[dict[str, Any]]:
