@@ -55,7 +55,7 @@ def test_dead_machine_stays_dead_during_a_halt(shop: NotifiedShop, dies_first: b
     assert read_states() == ("dead", "offline")
     assert "server has stopped responding" in shop.laptop("status").stdout
     page = WebClient(shop.laptop).log_in().get("/network")
-    assert "no heartbeat since" in page
+    assert "No heartbeat since" in page
     assert "Sign and halt" not in page
     shop.run(minutes=4)
     assert read_states() == ("halted", "halted")

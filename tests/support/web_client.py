@@ -18,6 +18,7 @@ ORIGIN = f"http://{ADDRESS}"
 OWN_SCRIPTS = (
     {"src": "/idiomorph.js", "defer": None},
     {"src": "/forms.js", "type": "module"},
+    {"src": "/network.js", "type": "module"},
     {"src": "/review.js", "type": "module"},
 )
 

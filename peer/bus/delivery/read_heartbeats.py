@@ -113,10 +113,11 @@ def _read_heartbeats(
                     )
             elif isinstance(data, ShareError) and not isinstance(data, MissingError):
                 _report_unreadable(peer, member.name, data, report)
-        _store_confirmed_orders(peer, authorization, heartbeats)
         unknown = withheld.find_unknown_heads(
             peer, [*chain.from_iterable(map(_get_heads, heartbeats))]
         )
+        if unknown or peer.home.documents.list_by_type(ORDER):
+            _store_confirmed_orders(peer, heartbeats)
         if not unknown:
             peer.home.neighbours.put(changed)
     if unknown:
@@ -159,14 +160,8 @@ def _is_same_heartbeat(neighbour: Neighbour, heartbeat: Heartbeat) -> bool:
     return neighbour.seq == heartbeat.seq and neighbour.epoch == heartbeat.epoch
 
 
-def _store_confirmed_orders(
-    peer: LocalPeer, authorization: Authorization, heartbeats: list[Heartbeat]
-) -> None:
-    """Record the orders that the members have, if the cluster is linked to another."""
-    if not (
-        authorization.linked_clusters or (authorization.roster and authorization.roster.linked)
-    ):
-        return
+def _store_confirmed_orders(peer: LocalPeer, heartbeats: list[Heartbeat]) -> None:
+    """Record the halts, pauses and resumes that the members have."""
     state = peer.home.state
     for heartbeat in heartbeats:
         key = state_keys.CONFIRMED_ORDERS[peer.short_name(heartbeat.author)]

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from peer.bus.delivery.heartbeat_age import estimate_silence_ms, measure_heartbeat_age_ms
+from peer.bus.health.history import record_states
 from peer.home.clock import ClockReading, read_clock
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -64,6 +65,7 @@ def update_liveness(peer: LocalPeer, authorization: Authorization, report: TickR
         peer.home.neighbours.set_states([(states[row.name], row.name) for row in changed])
         _update_dead_problems(peer, _select_dead_machines(authorization, states))
         _record_check_time(peer)
+        _record_history(peer, authorization, states, now)
     report.problems += [
         f"{row.name} is revoked: a steward withdrew its key, so its signatures are no longer valid"
         for row in changed
@@ -197,6 +199,22 @@ def _record_check_time(peer: LocalPeer) -> None:
     )
 
 
+def _record_history(
+    peer: LocalPeer, authorization: Authorization, states: dict[str, str], now: ClockReading
+) -> None:
+    """Record the states as the user sees them, and the local peer's, unless it is an agent."""
+    if authorization.member is None or authorization.member.host:
+        return
+    rows = peer.home.neighbours.all()
+    shown = states | {peer.name: "halted" if authorization.halted else "alive"}
+    for name in states:
+        row = rows[name]
+        is_fresh = row.delay_ms == 0 and now.wall_ms - row.seen_wall_ms <= row.next_tick_ms
+        if not is_fresh and _is_unconfirmed(row, now):
+            shown[name] = "unknown"
+    record_states(peer.home, shown, now.wall_ms)
+
+
 def _select_dead_machines(authorization: Authorization, states: dict[str, str]) -> set[str]:
     """Return the dead peers to warn about. A silent machine stands for all of its agents.
 
@@ -229,10 +247,15 @@ def _update_dead_problems(peer: LocalPeer, names: set[str]) -> None:
             "dead_peer",
             "warn",
             f"{name} has sent no heartbeat for much longer than its announced interval",
-            f"check that the machine of {name} is running and that its ticks are scheduled",
+            describe_dead_remedy(name),
             now_ms,
             name,
         )
+
+
+def describe_dead_remedy(name: str) -> str:
+    """Return the first step to take when a member's heartbeats have stopped."""
+    return f"check that the machine of {name} is running and that its ticks are scheduled"
 
 
 def list_confirmed_deaths(peer: LocalPeer) -> set[str]:
@@ -292,6 +315,11 @@ def is_stale(row: Neighbour, now: ClockReading) -> bool:
     return classify_liveness(silence_ms, row.next_tick_ms, row.mean_interval_ms) == "dead"
 
 
+def _is_unconfirmed(row: Neighbour, now: ClockReading) -> bool:
+    """Return whether a neighbour may only seem alive, because its heartbeat was read late."""
+    return row.state in ("alive", "late") and (row.delay_ms is None or is_stale(row, now))
+
+
 def _liveness_row(
     name: str, row: Neighbour | None, phi: float, now: ClockReading, is_complete: bool
 ) -> dict[str, Any]:
@@ -307,10 +335,9 @@ def _liveness_row(
         }
     has_left = row.lifecycle == "left"
     silence_ms = estimate_silence_ms(row, now)
-    is_unconfirmed = row.state in ("alive", "late") and (row.delay_ms is None or is_stale(row, now))
     return {
         "name": name,
-        "state": row.state if is_complete and not is_unconfirmed else "unknown",
+        "state": row.state if is_complete and not _is_unconfirmed(row, now) else "unknown",
         "phi": round(phi, 3),
         "last_seen_s": silence_ms // 1000,
         "lifecycle": "paused" if has_left else row.lifecycle,

@@ -111,6 +111,7 @@ AGE_MS = IntKey("age_ms")
 LAST_WALL_MS = IntKey("last_wall_ms")
 LAST_MONOTONIC_MS = IntKey("last_monotonic_ms")
 LAST_BOOT_ID = TextKey("last_boot_id")
+LIVENESS_HISTORY = TextKey("liveness_history")  # See `peer.bus.health.history`.
 ANSWER_AWAITED_AT = IntKey("answer_awaited_at")  # When a command last polled for an answer.
 RETURNED_AT = IntKey("returned_at")  # When the peer noticed its latest absence.
 DEFERRED_PEERS = TextKey("deferred_peers")  # Unresponsive peers that are not yet reported.

@@ -87,7 +87,7 @@ def build_status(peer: LocalPeer) -> Status:
         peers=Counter(row["state"] for row in neighbours),
         neighbours=tuple(map(Neighbour.from_row, neighbours)),
         stewards=auth.mailboxes,
-        invited=tuple(ticket.name for ticket in _list_unexpired_tickets(peer)),
+        invited=tuple(ticket.name for ticket in list_unexpired_tickets(peer)),
         agents=agents,
         **_count_requests(peer, agents),
         awaiting_approval=sum(item.kind == "approval" for item in action_items),
@@ -204,11 +204,12 @@ def describe_invitations(peer: LocalPeer) -> list[str]:
     """Return a line for each invitation that can still be used."""
     return [
         f"{ticket.name} is invited until {format_minute(format_timestamp(ticket.until))} UTC"
-        for ticket in _list_unexpired_tickets(peer)
+        for ticket in list_unexpired_tickets(peer)
     ]
 
 
-def _list_unexpired_tickets(peer: LocalPeer) -> list[Ticket]:
+def list_unexpired_tickets(peer: LocalPeer) -> list[Ticket]:
+    """Return the invitations that can still be used."""
     roster = get_authorization(peer).roster
     tickets = roster.invitations if roster else ()
     return [ticket for ticket in tickets if peer.clock.wall_ms() < ticket.until]

@@ -6,10 +6,21 @@ have text labels for screen readers. This module reads no clock or home.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
 from hashlib import blake2b
+from itertools import groupby, starmap
 
 from markupsafe import Markup, escape
+
+_SLOT_WIDTH = 4  # The dashes of `.beats` in network.css have this period.
+_HEARTBEATS = {
+    "alive": "on time",
+    "late": "late",
+    "dead": "missing",
+    "halted": "halted",
+    "unknown": "not observed",
+}
 
 
 def _render_svg(width: float, height: float, label: str, parts: Iterable[str]) -> Markup:
@@ -55,3 +66,34 @@ def draw_progress_bar(fraction: float, width: int, label: str) -> Markup:
     return _render_svg(
         width, 6, label, [track, _render_rect("f", 0, 0, min(fraction, 1) * width, 6)]
     )
+
+
+def draw_heartbeats(states: Sequence[str]) -> Markup:
+    """Draw a member's liveness as a row of marks, from its state in each half hour.
+
+    The stylesheet gives each state its own shape, and divides a line into one mark for each slot.
+    """
+    counts = Counter(states)
+    phrases = [f"{counts[state]} {text}" for state, text in _HEARTBEATS.items() if counts[state]]
+    label = f"The last {len(states)} half hours: {', '.join(phrases)}"
+    return _draw_marks(states, f'role="img" aria-label="{label}"')
+
+
+def draw_heartbeat_legend() -> list[tuple[Markup, str]]:
+    """Return a sample and the meaning of each mark of `draw_heartbeats`."""
+    return [
+        (_draw_marks([state] * 2, 'aria-hidden="true"'), text)
+        for state, text in _HEARTBEATS.items()
+    ]
+
+
+def _draw_marks(states: Sequence[str], accessibility: str) -> Markup:
+    lines = defaultdict[str, str](str)
+    x = 0
+    for state, run in groupby(states):
+        width = _SLOT_WIDTH * len(list(run))
+        lines[state] += f"M{x} 10h{width}"
+        x += width
+    paths = "".join(starmap(_render_path, lines.items()))
+    size = f'viewBox="0 0 {x} 20" preserveAspectRatio="none"'
+    return Markup(f'<svg class="beats" {size} {accessibility}>{paths}</svg>')

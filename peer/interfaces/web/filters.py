@@ -90,6 +90,8 @@ def is_silent(neighbour: Neighbour) -> bool:
 
 def describe_liveness(neighbour: Neighbour, now_ms: int) -> str:
     """Describe a neighbour's liveness in a few words, such as "seen 5 min ago"."""
+    if neighbour.left or neighbour.state == "revoked":
+        return "left the network" if neighbour.left else "key revoked"
     if neighbour.last_seen_s is None:
         return "never seen"
     if is_silent(neighbour):
@@ -97,8 +99,6 @@ def describe_liveness(neighbour: Neighbour, now_ms: int) -> str:
         return f"no heartbeat since {_format_relative_time(last_seen, _to_local_datetime(now_ms))}"
     if neighbour.state == "halted":
         return "halted"
-    if neighbour.state == "revoked":
-        return "key revoked"
     minutes = neighbour.last_seen_s // 60
     ago = f"{minutes} min ago" if minutes < 120 else f"{minutes // 60} h ago"
     return f"{'late, ' if neighbour.state == 'late' else ''}seen {ago if minutes else 'just now'}"

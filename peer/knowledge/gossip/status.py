@@ -68,7 +68,11 @@ class LinkStatus(JsonModel):
 
 @contextmanager
 def open_link_peers(
-    home: str, cluster: str | None = None, errors: dict[str, str] | None = None
+    home: str,
+    cluster: str | None = None,
+    errors: dict[str, str] | None = None,
+    *,
+    offline: bool = False,
 ) -> Iterator[list[LocalPeer]]:
     """Open and refresh a home's peers that could be bridges: no agents, and no former members.
 
@@ -76,6 +80,7 @@ def open_link_peers(
         home: The home directory.
         cluster: Only the peers of this cluster.
         errors: Receives the error of each peer whose shared folder is unavailable, by address.
+        offline: Whether to rely on the results of their last ticks, and not read the folder.
     """
     with ExitStack() as stack:
         peers = []
@@ -87,7 +92,10 @@ def open_link_peers(
             if peer.home.state.has(state_keys.HAS_LEFT):
                 continue
             try:
-                refresh_documents(peer, fail_fast=True)
+                if not offline:
+                    refresh_documents(peer, fail_fast=True)
+                elif errors is not None and (outage := peer.home.problems.get_outage()):
+                    errors[peer.address] = str(outage.text)
             except ShareError as error:
                 if errors is not None:
                     errors[peer.address] = str(error)
@@ -97,12 +105,12 @@ def open_link_peers(
         yield peers
 
 
-def list_link_statuses(home: str) -> list[LinkStatus]:
+def list_link_statuses(home: str, *, offline: bool = False) -> list[LinkStatus]:
     """Return the status of each link direction in a home, then of bridges in other homes."""
     errors: dict[str, str] = {}
     statuses = []
     external = {}
-    with open_link_peers(home, errors=errors) as peers:
+    with open_link_peers(home, errors=errors, offline=offline) as peers:
         for peer in peers:
             roster = get_authorization(peer).roster
             for member in roster.members if roster and not peer.identity.partner else ():

@@ -11,6 +11,7 @@ import pytest
 
 from peer import Peer
 from peer.extensions.collective.regions.report import read_cluster_report
+from peer.extensions.collective.web.pages import refresh_clusters
 from tests.support.links import ClusterCli, invite_bridge, link_clusters
 from tests.support.peer_cli import PeerCli
 from tests.support.web_client import ParsedPage, WebClient
@@ -117,6 +118,8 @@ def test_clusters_shows_alerts_topics_and_totals_three_links_away(world: Hierarc
     assert max(map(len, lines)) <= 80
     # The steward's mailbox has never ticked.
     dashboard = WebClient(world.steward, "kay@world").log_in()
+    with Peer(*dashboard.located) as mailbox:
+        refresh_clusters(mailbox, ["/network"])  # The sync of an open page does this.
     page = ParsedPage(dashboard.get("/network"))
     assert text in page.text
     assert page.active_content == []
@@ -176,4 +179,7 @@ def test_dashboard_draws_a_link_to_an_unrelated_cluster(tmp_path: Path) -> None:
     lab("member", "admit", "gate")
     link_clusters(lab, plant, "--as", "gate")
     lab("tick", "--all")
-    assert '<path class="arrow' in WebClient(lab).log_in().get("/network")
+    lab("tick", "--all")
+    page = ParsedPage(WebClient(lab).log_in().get("/network")).text
+    assert "lab.eu → plant: open" in page
+    assert "plant → lab.eu: open" in page

@@ -22,7 +22,7 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.members import Member
 from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
-from peer.interfaces.web import auth, network, server, sync, team
+from peer.interfaces.web import auth, network_members, server, sync, team
 from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
@@ -226,13 +226,13 @@ def test_large_cluster_lists_its_dead_peers_first_and_the_others_on_request(
     def build_large_status(peer: LocalPeer) -> Status:
         return replace(build_status(peer), neighbours=tuple(neighbours))
 
-    monkeypatch.setattr(network, "list_members", lambda peer: neighbours)
+    monkeypatch.setattr(network_members, "list_members", lambda peer: neighbours)
     monkeypatch.setattr(team, "build_status", build_large_status)
     assert "2 peers are not responding." in kay.get("/")
     assert ">w7<" in kay.get("/network")
-    assert "298 of 300 peers online" in kay.get("/network")
+    assert "2 peers are not responding." in kay.get("/network")
     assert ">w9<" not in kay.get("/network")
-    assert ">w9<" in kay.get("/network?all")
+    assert ">w9<" in kay.get("/network?page=15")
 
 
 @pytest.mark.costly
@@ -607,5 +607,6 @@ def test_removed_member_is_not_counted_as_offline(cli: PeerCli, kay: WebClient) 
     cli("member", "revoke", "scout")
     cli("tick", "--as", "kay")
     page = kay.get("/network")
-    assert f" of {count - 1} peer" in page
+    assert f" of {count} peer" in page
+    assert 'data-tone="bad"' not in page
     assert '<small class="bad">' not in page + kay.get("/")

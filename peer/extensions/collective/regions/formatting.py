@@ -113,6 +113,13 @@ def _describe_region(cluster: Row) -> str:
 
 
 def _describe_order(order: Row) -> tuple[str, list[str]]:
+    subject = describe_halt(order["scope"], order["reason"])
+    title = f"{order['order'].capitalize()} of {subject}, {format_minute(order['at'])}"
+    return title, describe_confirmations(order)
+
+
+def describe_confirmations(order: Row) -> list[str]:
+    """Return a line with the names of the clusters for each kind of response to an order."""
     lines = []
     for state, label in _CONFIRMATION_LABELS.items():
         names = [
@@ -124,5 +131,4 @@ def _describe_order(order: Row) -> tuple[str, list[str]]:
         ]
         if names:
             lines.append(f"{label}: {', '.join(names)}")
-    subject = describe_halt(order["scope"], order["reason"])
-    return f"{order['order'].capitalize()} of {subject}, {format_minute(order['at'])}", lines
+    return lines

@@ -154,7 +154,7 @@ def build_cluster_report(peer: LocalPeer) -> ClusterReport:
             fields |= _describe_summary(peer, name, summaries[name], state)
         statuses.append(ClusterStatus(name, state, **fields))
     names = [status.name for status in statuses]
-    # Without links, confirmations are not recorded; `peer network show` lists them by member.
+    # Without links, `peer network show` lists the confirmations by member.
     orders = _iter_orders(peer, directory, names, summaries) if len(names) > 1 else ()
     return ClusterReport(tuple(statuses), tuple(orders), tuple(omitted))
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from peer.extensions.collective.operations.charter import list_votes
 from peer.extensions.collective.regions.formatting import (
+    describe_confirmations,
     describe_summary,
     format_figures,
     list_sections,
@@ -19,12 +20,15 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.forms.commands import list_halt_scopes
 from peer.interfaces.web.graphs import Drawing, Edge, Node, draw_graph
 from peer.interfaces.web.models import FormChoices, Page, Pages
+from peer.interfaces.web.paging import choose_paging
 from peer.trust.governance.authorization import get_authorization
 
 MAX_DECIDED_VOTES = 5
+CLUSTERS_PER_PAGE = 10
 
-# A refresh writes to the home, which reloads an open page. Without a pause, that never ends.
+# A refresh reads every heartbeat, which is too much for each round of the dashboard's sync.
 _REFRESH_PAUSE_MS = 10_000
+_BACKGROUND_PAUSE_MS = 600_000  # While only other pages are open.
 _SCOPED_FORMS = (
     "halt",
     "charter goal add",
@@ -49,31 +53,43 @@ def _add_votes(peer: Peer, page: Page) -> Page:
     )
 
 
-def load_report(peer: Peer) -> Row:
-    """Return the report of `read_cluster_report`, reading the folder unless it was just read."""
-    clock = peer.local.clock
-    refreshed_ms, _, warning = (peer.home.state.get(CLUSTERS_REFRESH) or "0").partition(" ")
-    is_recent = abs(clock.wall_ms() - int(refreshed_ms)) < _REFRESH_PAUSE_MS
-    report, peer.warning = read_cluster_report(peer.local, offline=is_recent)
-    if is_recent:
-        peer.warning = warning or None
-    else:
+def refresh_clusters(peer: Peer, paths: Collection[str]) -> None:
+    """Read the latest summaries if that is due. Only the ticks of a bridge read them otherwise."""
+    roster, now_ms = get_authorization(peer.local).roster, peer.local.clock.wall_ms()
+    if roster is None or not list_links(roster):
+        return
+    refreshed_ms, _, _ = (peer.home.state.get(CLUSTERS_REFRESH) or "0").partition(" ")
+    pause_ms = _REFRESH_PAUSE_MS if "/network" in paths else _BACKGROUND_PAUSE_MS
+    if abs(now_ms - int(refreshed_ms)) >= pause_ms:
+        _, warning = read_cluster_report(peer.local)
         with peer.home.transaction(durable=False):
-            peer.home.state.put(CLUSTERS_REFRESH, f"{clock.wall_ms()} {peer.warning or ''}")
-    return report.to_json()
+            peer.home.state.put(CLUSTERS_REFRESH, f"{now_ms} {warning or ''}")
 
 
 def add_clusters(peer: Peer, page: Page) -> Page:
     """Add the template variables about other clusters. `clusters` is empty without a link."""
     roster = get_authorization(peer.local).roster
     if roster is None or not list_links(roster):
-        return page.with_values(clusters=[])
-    report = load_report(peer)
+        return page.with_values(clusters=[], clusters_by_name={}, cluster_orders=[])
+    report = read_cluster_report(peer.local, offline=True)[0].to_json()
+    clusters, local = report["clusters"], peer.identity.cluster
+    paging = choose_paging(page.values["request"], len(clusters), CLUSTERS_PER_PAGE, "clusters")
+    shown = paging.select(clusters)
+    orders = [
+        order | {"clusters": [each for each in order["clusters"] if each["name"] != local]}
+        for order in report["orders"]
+    ]
+    refreshed_ms, _, warning = (peer.home.state.get(CLUSTERS_REFRESH) or "").partition(" ")
     return page.with_values(
-        clusters=report["clusters"],
-        drawing=draw_clusters(report["clusters"]),
-        is_outdated=peer.warning is not None,
-        sections=list_sections(report),
+        clusters=shown,
+        clusters_by_name={row["name"]: row for row in clusters},
+        cluster_paging=paging,
+        cluster_orders=[(order, describe_confirmations(order)) for order in orders],
+        # The page itself draws the direct links.
+        drawing=draw_clusters(clusters) if any(row["via"] for row in clusters) else None,
+        is_outdated=bool(warning),
+        is_unread=peer.local.clock.wall_ms() - int(refreshed_ms or 0) > 2 * _BACKGROUND_PAUSE_MS,
+        sections=list_sections(report | {"clusters": shown, "orders": []}),
         spending_days=SPENDING_DAYS,
         format_figures=format_figures,
         describe_summary=describe_summary,
@@ -129,11 +145,14 @@ PAGES = Pages(
     parts={
         "team.sidebar": "votes.html",
         "item.vote": "vote_item.html",
-        "network.top": "clusters.html",
+        "network.top": "cluster_orders.html",
+        "network.cluster": "cluster_health.html",
+        "network.bottom": "clusters.html",
     },
     choices={
         "charter vote cast": _list_vote_choices,
         **dict.fromkeys(_SCOPED_FORMS, _list_scope_choices),
     },
     revisions={"team.html": _add_votes, "network.html": add_clusters},
+    sync=refresh_clusters,
 )
