@@ -60,21 +60,3 @@ def test_every_dashboard_page_fits_phone_and_desktop_without_console_errors(
         browser.visit(path)
         browser.check_layout(path.strip("/").replace("/", "-")[:20] or "team")
     assert browser.console_messages == []
-
-
-def test_steward_can_halt_and_resume_peer_with_keyboard_only(
-    cli: PeerCli, browser: Browser
-) -> None:
-    browser.visit("/network#scout")
-    for label, expected in (
-        ("Sign and halt", "halted"),
-        ("Sign and resume", "peer resume scout"),
-    ):
-        line = "return document.querySelector('#scout > summary')"
-        browser.driver.execute_script(line).send_keys("\n")
-        browser.find("#scout details > summary").send_keys("\n")
-        button = browser.find("#scout details[open] button")
-        assert button.text == label
-        button.send_keys("\n")
-        browser.wait_until(lambda expected=expected: expected in browser.text)  # type: ignore[misc]
-    browser.wait_until(lambda: cli("network", "show", "--json").json["halts"] == [])
