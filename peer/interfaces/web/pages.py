@@ -32,7 +32,6 @@ from peer.interfaces.web import (
     filters,
     graphs,
     messages,
-    network,
     operation_forms,
     requests,
     spending,
@@ -52,6 +51,7 @@ from peer.interfaces.web.models import (
     PageRequest,
     Pages,
 )
+from peer.interfaces.web.network.page import build_network_page
 from peer.membership.stewards.describe import format_key_fingerprint
 from peer.trust.approvals.kinds import format_id, suggest_decision
 from peer.trust.approvals.presentation import describe_origin, escape_text
@@ -71,7 +71,7 @@ _CORE_PAGES = Pages(
         "/messages/new": messages.build_compose_page,
         "/messages/{id}": messages.build_messages_page,
         **knowledge_routes.PAGE_ROUTES,
-        "/network": network.build_network_page,
+        "/network": build_network_page,
         "/spending": spending.build_usage_page,
         "/run": build_commands_page,
     },

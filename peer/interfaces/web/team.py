@@ -24,7 +24,7 @@ from peer.interfaces.web.changes import describe_changes
 from peer.interfaces.web.charter import describe_charter
 from peer.interfaces.web.messages import list_conversations
 from peer.interfaces.web.models import Page, PageRequest
-from peer.interfaces.web.network_members import describe_member
+from peer.interfaces.web.network.members import describe_member
 from peer.interfaces.web.requests import describe_open_requests
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.approvals.kinds import format_id

@@ -22,7 +22,8 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.members import Member
 from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
-from peer.interfaces.web import auth, network_members, server, sync, team
+from peer.interfaces.web import auth, server, sync, team
+from peer.interfaces.web.network import members as network_members
 from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace

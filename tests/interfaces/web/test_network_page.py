@@ -10,7 +10,7 @@ import pytest
 
 from peer.agents.teammates.models import TeamAlert
 from peer.interfaces.views.members import Member
-from peer.interfaces.web import network_members
+from peer.interfaces.web.network import members as network_members
 from soma_protocol import HOUR_MS
 from soma_protocol.records import replace
 from tests.support.agent_machines import create_laptop

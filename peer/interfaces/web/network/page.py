@@ -19,8 +19,8 @@ from peer.interfaces.views.hooks import refresh_views
 from peer.interfaces.views.status import list_unexpired_tickets
 from peer.interfaces.web import charts, filters, stewards
 from peer.interfaces.web.models import Page, PageRequest
-from peer.interfaces.web.network_links import list_links
-from peer.interfaces.web.network_members import (
+from peer.interfaces.web.network.links import list_links
+from peer.interfaces.web.network.members import (
     Entry,
     is_check_overdue,
     list_entries,

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from peer.home.storage.paths import get_home_root, list_identities
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web.network_members import Entry
+from peer.interfaces.web.network.members import Entry
 from peer.knowledge.gossip.status import LinkStatus, list_link_statuses
 from peer.trust.governance.authorization import get_authorization
 
