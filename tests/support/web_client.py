@@ -19,7 +19,7 @@ OWN_SCRIPTS = (
     {"src": "/idiomorph.js", "defer": None},
     {"src": "/forms.js", "type": "module"},
     {"src": "/network.js", "type": "module"},
-    {"src": "/review.js", "type": "module"},
+    {"src": "/task_form.js", "type": "module"},
 )
 
 

@@ -10,6 +10,7 @@ import pytest
 from peer.coding.code.merging.diff import FileDiff
 from peer.coding.code.web import changes
 from peer.interfaces.web.markdown import MAX_MARKDOWN_CHARS, render_markdown
+from peer.interfaces.web.models import PageRequest
 from soma_protocol.records import replace
 from tests.support.web_client import ParsedPage
 
@@ -52,10 +53,11 @@ def test_markdown_is_formatted_and_a_remote_image_becomes_a_link_that_names_its_
 def test_large_or_many_files_never_displace_a_small_one() -> None:
     files = [make_file("long", "+a\n" * 50_000), make_file("wide", f"+{'a' * 3_000_000}\n")]
     files += [make_file(f"medium{number}", "+a\n" * 19) for number in range(400)]
-    rows = changes.lay_out_files([*files, make_file("small", "+a\n")])
-    assert len(rows) == len(files) + 1
-    assert [bool(rows[index]["lines"]) for index in (0, 1, -1)] == [False, False, True]
-    assert sum(len(row["lines"]) for row in rows) <= changes.MAX_LINES_PER_PAGE
+    rows, paging = changes.lay_out_files([*files, make_file("small", "+a\n")], PageRequest({}, {}))
+    shown = [row["path"] for row in rows if row["is_shown"]]
+    assert (len(rows), shown[0]) == (len(files) + 1, "small")
+    assert not {"long", "wide"} & set(shown)
+    assert paging.total == 50_001 + 1_501 + 400 * 20 + 2
 
 
 def test_file_key_follows_the_content_and_is_unique() -> None:

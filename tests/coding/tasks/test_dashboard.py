@@ -59,7 +59,8 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     kay.post(f"/tasks/{later}/cancel", form="f")
     assert "echo" in kay.get("/requests?view=finished")
     assert "$0.00 today" in kay.get("/spending")
-    kay.post("/do", 403, form="g", text="an agent would have to do this")
+    page = kay.post("/do", 400, form="g", text="an agent would have to do this")
+    assert ('data-field="target"' in page, "no engine is available" in page) == (True, True)
 
 
 @pytest.mark.costly
@@ -72,5 +73,5 @@ def test_spending_total_counts_a_task_with_several_labels_once(
         task = homes.add_task(peer.home, "a" * 26, "Write it.", now_ms, options)
         run_id = homes.start_run(peer.home, task, "claude", now_ms)
         homes.set_run_usage(peer.home, run_id, tokens=1_111, micro_usd=1)
-    page = kay.get("/spending")
-    assert page.count("1,111 tokens") == 7  # The total, peer, project, goal, engine, two labels.
+    page = kay.get("/spending?by=label")
+    assert ("1,111 tokens on all peers" in page, page.count('"num">1,111<')) == (True, 3)

@@ -39,7 +39,7 @@ def describe_result(peer: Peer, task: TaskSummary, changes: Row | None) -> Row:
         "task": task,
         "check": check,
         "changed_tests": [
-            (escape_path(path), files[path]["key"] if path in files else "")
+            (escape_path(path), files[path]["link"] if path in files else "")
             for path in (check.check_inputs if check else ())
         ],
         "branch": get_target(peer.local, stored) if stored.code.queue else "",
@@ -72,7 +72,7 @@ def _describe_finding(finding: Finding, file: Row | None) -> Row:
         "path": escape_path(finding.path),
         "description": finding.description,
         "is_accepted": finding.is_accepted,
-        "file_key": file["key"] if file else "",
+        "link": file["link"] if file else "",
         "command": command if is_partly_hidden else "",
     }
 

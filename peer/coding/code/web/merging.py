@@ -32,8 +32,10 @@ from peer.home.text import Row, format_count
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
 from peer.interfaces.web.operation_forms import submit_form
+from peer.interfaces.web.paging import choose_paging
 from soma_protocol.errors import SomaError, UsageError
 
+_TASKS_PER_PAGE = 20
 _SERVER_ID = SystemEntropy().random_bytes(8).hex()
 _OUTCOME_TITLES = {
     "merged": "The merge succeeded.",
@@ -119,18 +121,18 @@ def build_merge_page(peer: Peer, request: PageRequest) -> Page:
     The query's `tasks` limits the page to some tasks and their predecessors.
     """
     run = load_merge_run(peer)
-    values: Row = {"results": [], "changes": None, "left_out": ()}
+    values: Row = {"results": [], "changes": None, "left_out": (), "paging": None}
     if run and run.state == "running":
         title = f"Merging {format_count(len(run.selection.split()), 'task')}…"
         return Page("merge.html", "Requests", title, values | {"run": run})
     refresh_results(peer.local)
-    values |= _review_tasks(peer, request.query.get("tasks", "").split())
+    values |= _review_tasks(peer, request)
     if run and not _is_worth_showing(peer, run, request):
         run = None
     if run and (run.state != "merged" or request.form_result):
         title = _OUTCOME_TITLES[run.state]
     elif values["results"]:
-        title = f"{format_count(len(values['results']), 'task')} to review and merge."
+        title = f"{format_count(values['ready_count'], 'task')} to review and merge."
     elif values["changes"]:
         title = "No task can be merged yet."
     else:
@@ -145,13 +147,16 @@ def _is_worth_showing(peer: Peer, run: MergeRun, request: PageRequest) -> bool:
     return not set(run.selection.split()).isdisjoint(select_mergeable_tasks(peer)[1].split())
 
 
-def _review_tasks(peer: Peer, ids: Sequence[str]) -> Row:
+def _review_tasks(peer: Peer, request: PageRequest) -> Row:
     """Return the results and the diff of some tasks. Those that the diff lacks are not offered."""
-    tasks, selection = select_mergeable_tasks(peer, ids)
+    tasks, selection = select_mergeable_tasks(peer, request.query.get("tasks", "").split())
+    paging = choose_paging(request, len(tasks), _TASKS_PER_PAGE)
+    if paging.total > paging.size:
+        tasks, selection = select_mergeable_tasks(peer, [task.id for task in paging.select(tasks)])
     task_ids = [task.id for task in tasks]
-    changes = build_changes(peer, {"tasks": " ".join(task_ids)}) if tasks else None
+    changes = build_changes(peer, {"tasks": " ".join(task_ids)}, request) if tasks else None
     if changes is None or changes["error"]:
-        return {"changes": changes}
+        return {"changes": changes, "paging": paging}
     left_out = changes["diff"].failures
     held = {task_id for failure in left_out for task_id in failure.tasks}
     offered = [task_id for task_id in task_ids if task_id not in held]
@@ -160,6 +165,8 @@ def _review_tasks(peer: Peer, ids: Sequence[str]) -> Row:
     ]
     return {
         "results": results,
+        "paging": paging,
+        "ready_count": paging.total - len(held),
         "changes": changes,
         "left_out": left_out,
         "selection": _narrow_selection(selection, offered),
@@ -177,7 +184,7 @@ def start_merge(peer: Peer, form: Form) -> FormResult:
     """
     previous = load_merge_run(peer)
     if previous is not None and previous.state == "running":
-        raise UsageError("a merge is already running; follow it on the Tasks page")
+        raise UsageError("a merge is already running; wait until it has ended")
     selection = form.get("selection", "")
     task_ids = list(_decode_selection(selection))
     if not task_ids or select_mergeable_tasks(peer, task_ids)[1] != selection:

@@ -19,11 +19,11 @@ def build_review_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page of one task, together with its check, its findings and its diff."""
     result_id = tasks.identify_result(peer, request.path["id"])
     task = get_task(peer.local, request.path["id"], for_review=True)
-    page = tasks.describe_task(peer, task, result_id)
+    page = tasks.describe_task(peer, task, result_id, request)
     is_being_merged = merging.is_being_merged(peer, task.id)
     buttons = () if is_being_merged else page.values["buttons"]
     merge = _plan_merge(peer, task) if "merge" in buttons else None
-    changes = build_changes(peer, {"task": task.id})
+    changes = build_changes(peer, {"task": task.id}, request)
     result = decisions.describe_result(peer, task, changes)
     if result["error"]:  # Code that the page cannot show cannot be approved on it.
         buttons = tuple(action for action in buttons if action not in ("accept", "merge"))

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import io
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from peer.bus.mail.attachments import MAX_FILE_BYTES
+from peer.bus.mail.attachments import MAX_FILE_BYTES, AttachmentSource
 from peer.coding.tasks.git.user_repository import UserRepository
 from peer.coding.tasks.repository.uncommitted import ENVIRONMENT_FILE
 from peer.engines.sandbox.paths import has_prefix
@@ -34,25 +34,46 @@ def read_input_files(peer: LocalPeer, root: str, paths: Sequence[str]) -> dict[s
         HumanNeededError: A file is in a closed part of a home.
         SecretError: A file seems to contain a secret.
     """
-    if len(paths) > limits.attachments_max:
-        raise UsageError(f"more than {limits.attachments_max} files are attached; combine some")
+    _check_names([Path(path).name for path in paths])
     contents: dict[str, bytes] = {}
     for path in paths:
-        name = Path(path).name
-        if name in contents:
-            raise UsageError(f"two input files are named {name}; rename one")
-        if ENVIRONMENT_FILE.search(name):
-            raise SecretError(f"{path} may contain passwords", "do not attach it")
         refuse_closed_path(os.path.join(root, path), peer)
         buffer = io.BytesIO()
         copy_untrusted_file(root, path, buffer, MAX_FILE_BYTES)
+        name = Path(path).name
         contents[name] = buffer.getvalue()
-        data = contents[name]
-        text = (
-            decode_bytes(data).text if find_byte_order_mark(data) else data.decode(errors="replace")
-        )
-        refuse_secrets(peer, text, f"the attachment {name}", detector=SecretDetector(peer, [root]))
+        _screen_content(peer, name, contents[name], [root])
     return contents
+
+
+def add_uploaded_files(
+    peer: LocalPeer, contents: Mapping[str, bytes], uploads: Sequence[AttachmentSource]
+) -> dict[str, bytes]:
+    """Add uploads to some contents by file name. The errors are those of `read_input_files`."""
+    _check_names([*contents, *(upload.name for upload in uploads)])
+    added = {upload.name: b"".join(upload.read()) for upload in uploads}
+    for name, data in added.items():
+        if len(data) > MAX_FILE_BYTES:
+            raise UsageError(f"{name} is larger than {MAX_FILE_BYTES >> 20} MiB", "attach a part")
+        _screen_content(peer, name, data, [])
+    return {**contents, **added}
+
+
+def _check_names(names: Sequence[str]) -> None:
+    if len(names) > limits.attachments_max:
+        raise UsageError(f"more than {limits.attachments_max} files are attached; combine some")
+    for name in names:
+        if name in ("", os.curdir, os.pardir):
+            raise UsageError("an attachment is not a file", "choose a file")
+        if names.count(name) > 1:
+            raise UsageError(f"two input files are named {name}; rename one")
+        if ENVIRONMENT_FILE.search(name):
+            raise SecretError(f"{name} may contain passwords", "do not attach it")
+
+
+def _screen_content(peer: LocalPeer, name: str, data: bytes, roots: Sequence[str]) -> None:
+    text = decode_bytes(data).text if find_byte_order_mark(data) else data.decode(errors="replace")
+    refuse_secrets(peer, text, f"the attachment {name}", detector=SecretDetector(peer, roots))
 
 
 def refuse_credentials(host: LocalPeer, root: str, paths: Sequence[str]) -> None:
@@ -66,7 +87,13 @@ def refuse_credentials(host: LocalPeer, root: str, paths: Sequence[str]) -> None
             raise UsageError(f"{path} holds a key or a login", "do not attach it")
 
 
-def read_repository_files(peer: LocalPeer, repo: str, paths: Sequence[str]) -> dict[str, bytes]:
+def read_repository_files(
+    peer: LocalPeer,
+    repo: str,
+    paths: Sequence[str],
+    *,
+    remedy: str = "the user can attach any file with `peer do --attach FILE`",
+) -> dict[str, bytes]:
     """Apply `read_input_files` to a working tree, of which only committable files may be read.
 
     Raises:
@@ -74,7 +101,6 @@ def read_repository_files(peer: LocalPeer, repo: str, paths: Sequence[str]) -> d
     """
     if not paths:
         return {}
-    remedy = "the user can attach any file with `peer do --attach FILE`"
     repository = UserRepository(repo) if repo else None
     if repository is None or not repository.working_tree:
         raise UsageError(f"attachments come from the task's repository, so name one; {remedy}")

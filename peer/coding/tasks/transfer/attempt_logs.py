@@ -147,6 +147,12 @@ def read_last_lines(folder: str, max_lines: int) -> list[str]:
     return [line.rstrip("\n") for line in lines]
 
 
+def measure_log(task_folder: str) -> int:
+    """Return the size in bytes of a task's log with its live output."""
+    preview = load_preview(task_folder)
+    return _measure_files(task_folder)[0] + (len(preview.log.encode()) if preview else 0)
+
+
 def read_log_tail(task_folder: str, max_bytes: int, *, skip_bytes: int = 0) -> str:
     """Return the end of a task's log and live output without the last `skip_bytes`, or ""."""
     size = _measure_files(task_folder)[0]

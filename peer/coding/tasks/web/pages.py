@@ -14,7 +14,7 @@ from peer.coding.tasks.task_paths import LOG, TASKS_DIR
 from peer.coding.tasks.transfer.live_output import request_output
 from peer.coding.tasks.views.action_kinds import get_task_id
 from peer.coding.tasks.views.results import is_unmerged, list_open_results
-from peer.coding.tasks.web import tasks
+from peer.coding.tasks.web import task_form, tasks
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Page, Pages
 from peer.interfaces.web.team import ItemLink
@@ -40,10 +40,10 @@ def _add_tasks(peer: Peer, page: Page) -> Page:
 
 
 def _add_task_actions(peer: Peer, page: Page) -> Page:
-    """Add the targets of a new task, and the state of this machine's merge."""
+    """Add the choices for a new task, and the state of this machine's merge."""
     results = filter(is_unmerged, list_open_results(peer.local))
     return page.with_values(
-        targets=tasks.list_targets(peer, peer.peers()),
+        task_form=task_form.describe_task_form(peer.local),
         merge_run=load_merge_run(peer),
         can_merge=any(not is_for_pull_request(peer.local, task) for task in results),
     )
@@ -63,9 +63,7 @@ def _list_output_files(folder: str, path: str) -> list[str]:
 
 PAGES = Pages(
     folder=os.path.dirname(__file__),
-    forms={
-        "/do": tasks.submit_task,
-    },
+    forms={"/do": task_form.submit_task},
     filters={"evidence": describe_evidence},
     parts={
         "requests.actions": "merge_link.html",
