@@ -38,6 +38,7 @@ def describe_result(peer: Peer, task: TaskSummary, changes: Row | None) -> Row:
     values: Row = {
         "task": task,
         "check": check,
+        "attempt": stored.attempt,
         "changed_tests": [
             (escape_path(path), files[path]["link"] if path in files else "")
             for path in (check.check_inputs if check else ())

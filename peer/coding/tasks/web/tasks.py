@@ -30,6 +30,7 @@ def describe_task(peer: Peer, task: TaskSummary, result_id: str, request: PageRe
         "task": task,
         "has_agent": uses_agent(peer.local, task.method),
         "result_id": result_id,
+        "latest_attempt": peer.home[TaskStore].get(task.id).attempt,
         "log": log,
         "log_paging": log_paging,
         "query": request.query,
