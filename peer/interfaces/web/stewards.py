@@ -7,6 +7,7 @@ the key is in this home. Other dashboards do not show the buttons.
 
 from __future__ import annotations
 
+import errno
 import os
 import subprocess
 from collections.abc import Sequence
@@ -93,6 +94,10 @@ def run_as_steward(peer: Peer, words: Sequence[str], passphrase: str) -> str:
         raise TimedOutError(
             "the command timed out; reload the page to see whether anything was signed"
         ) from error
+    except (ValueError, OSError) as error:
+        if isinstance(error, OSError) and error.errno != errno.E2BIG:
+            raise
+        raise UsageError("the input is too long, or has a null character", "correct it") from error
     if result.returncode:
         last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
         raise _restore_error(result.returncode, last_line.removeprefix("peer: "))
