@@ -19,6 +19,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.secret_formats import KEY_PREFIX
 from peer.home.secrets import SecretDetector
 from peer.home.storage.mail.blobs import CHUNK_BYTES
+from peer.home.validation import blame_field
 from peer.platform.encoding import find_byte_order_mark
 from peer.platform.files import O_BINARY, O_NONBLOCK
 from peer.trust.governance.secret_screening import refuse_closed_path, refuse_secrets
@@ -80,6 +81,7 @@ def screen_agent_file(peer: LocalPeer, path: str) -> None:
             pass
 
 
+@blame_field("attach")
 def screen_attachment(
     peer: LocalPeer,
     source: AttachmentSource,
@@ -119,6 +121,7 @@ def screen_attachment(
     return AttachmentSource(source.name, read)
 
 
+@blame_field("attach")
 def store_attachments(
     peer: LocalPeer, sources: Sequence[AttachmentSource], scope: str = ""
 ) -> tuple[Attachment, ...]:

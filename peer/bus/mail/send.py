@@ -60,7 +60,6 @@ from peer.home.storage import state_keys
 from peer.home.storage.mail.sent import SentPage
 from peer.home.text import JsonModel
 from peer.home.validation import (
-    blame_field,
     validate_text,
     validate_topics,
 )
@@ -123,8 +122,7 @@ def build_message_body(
     Raises:
         UsageError: The kind, text or topics are invalid.
     """
-    with blame_field("text"):
-        valid_text = validate_text(text)
+    valid_text = validate_text(text)
     valid_topics = validate_topics(topics)
     if kind == "question":
         return Question(text=valid_text, topics=valid_topics)
@@ -486,7 +484,6 @@ def _send_restricted(
     )
 
 
-@blame_field("attach")
 def _store_files(
     peer: LocalPeer, files: Sequence[AttachmentSource], recipients: list[Recipient], encrypt: bool
 ) -> tuple[Attachment, ...]:

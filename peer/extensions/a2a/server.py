@@ -46,7 +46,7 @@ from peer.home.storage import open_home_in
 from peer.home.storage.paths import Identity
 from peer.home.text import Row, one_line
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web.forms.submissions import read_body
+from peer.interfaces.web.server import read_body
 from peer.service.daemon.upgrade import is_installation_replaced
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 

@@ -105,10 +105,11 @@ def send(
         raise UsageError("no message to send; pass at least one text")
     if not all(isinstance(each, str) for each in texts):
         require_user(peer.caller, "send a prepared body instead of a text")
-    bodies = [
-        build_message_body(kind, each, topics) if isinstance(each, str) else validate_body(each)
-        for each in texts
-    ]
+    with blame_field("text"):
+        bodies = [
+            build_message_body(kind, each, topics) if isinstance(each, str) else validate_body(each)
+            for each in texts
+        ]
     if goal:
         bodies = [_name_goal(peer, body, goal) for body in bodies]
     known = {ALL, *get_authorization(peer).active_members}

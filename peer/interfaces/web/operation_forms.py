@@ -16,9 +16,10 @@ from typing import Any
 
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
-from peer.interfaces.operation import IdLine, Operation, list_operations
+from peer.interfaces.operation import IdLine, Operation
 from peer.interfaces.parameters import Upload
 from peer.interfaces.web import stewards
+from peer.interfaces.web.forms.fields import list_form_operations
 from peer.interfaces.web.forms.wording import find_named_parameter, replace_options, reword_output
 from peer.interfaces.web.models import (
     CommandOutput,
@@ -32,11 +33,6 @@ from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, SecretError, SomaError, UsageError
 
 _FULL_ID = re.compile(f"[a-z2-7]{{{limits.item_id_chars},}}")
-
-
-def list_form_operations() -> dict[str, Operation[Any, ..., Any]]:
-    """Return the operations that allow forms, by their words."""
-    return {each.words: each for each in list_operations() if "form" in each.callers}
 
 
 def submit_form(peer: Peer, form: Form, path: str) -> FormResult:
@@ -106,7 +102,7 @@ def _find_field(
 
     A secret is in the text. Otherwise the first rule that applies decides:
 
-    1. Invalid input is in the field of the first option that the error has.
+    1. Invalid input in a filled form is in the field of the first option that the error has.
     2. The error quotes the value of exactly one field.
     3. An unknown name, or an empty form, concerns the first parameter.
     4. Only one field is filled.
@@ -118,7 +114,11 @@ def _find_field(
         return next((each.name for each in typed if each.details.is_text), "")
     if not isinstance(error, UsageError | NotFoundError):
         return ""
-    if isinstance(error, UsageError) and (parameter := find_named_parameter(str(error), shown)):
+    if (
+        typed
+        and isinstance(error, UsageError)
+        and (parameter := find_named_parameter(str(error), shown))
+    ):
         return parameter.name
     quoted = [
         each.name

@@ -40,6 +40,7 @@ from peer.home.storage.paths import DATABASE_FILE, Identity
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import auth, pages
 from peer.interfaces.web.forms.submissions import Submissions, get_status_code
+from peer.interfaces.web.forms.submissions import read_body as read_body  # noqa: PLC0414
 from peer.interfaces.web.models import (
     FileHandler,
     PageBuilder,
@@ -89,7 +90,7 @@ class Dashboard:
         self.entropy = SystemEntropy()
         self.sync = DashboardSync(self.open_peer, self.clock)
         self.server: uvicorn.Server | None = None
-        self.submissions = Submissions(self.open_peer)
+        self.submissions = Submissions(self.open_peer, pages.render_page)
 
     @property
     def origin(self) -> str:

@@ -114,7 +114,7 @@ def list_dashboard_paths() -> tuple[list[str], list[str]]:
         [
             path.replace("{path:path}", "task/cancel").format(**values)
             for each in pages.list_page_sets()
-            for path in (*each.forms, *each.uploads)
+            for path in each.forms
         ],
     )
 

@@ -10,9 +10,8 @@ import pytest
 
 from peer.interfaces.operation import find_operation
 from peer.interfaces.parameters import Parameter
-from peer.interfaces.web.forms.fields import list_fields, make_form_id
+from peer.interfaces.web.forms.fields import list_fields, list_form_operations, make_form_id
 from peer.interfaces.web.forms.wording import omit_options, replace_options, reword_output
-from peer.interfaces.web.operation_forms import list_form_operations
 from tests.support.peer_cli import PeerCli
 from tests.support.web_client import ORIGIN, ParsedPage, WebClient, make_dashboard_network
 

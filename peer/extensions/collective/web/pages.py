@@ -17,7 +17,6 @@ from peer.extensions.collective.state_keys import CLUSTERS_REFRESH
 from peer.extensions.collective.wire.summary import SPENDING_DAYS, list_links
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web.forms.commands import list_halt_scopes
 from peer.interfaces.web.graphs import Drawing, Edge, Node, draw_graph
 from peer.interfaces.web.models import FormChoices, Page, Pages
 from peer.interfaces.web.paging import choose_paging
@@ -131,7 +130,7 @@ def _list_vote_choices(peer: Peer) -> FormChoices:
 
 
 def _list_scope_choices(peer: Peer) -> FormChoices:
-    scopes = list_halt_scopes(peer)
+    scopes: dict[str, str] = {}
     for cluster in [peer.identity.cluster, *list_network_clusters(peer.local)]:
         scopes.setdefault(f"*.{cluster}", f"The cluster {cluster}")
         region = cluster

@@ -9,9 +9,9 @@ from typing import Literal
 from peer.agents.status import list_agents
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import stewards
+from peer.interfaces.web.forms.fields import label_choices, list_form_operations
 from peer.interfaces.web.forms.wording import replace_placeholders
-from peer.interfaces.web.models import PAGES, Choices, FormChoices, Page, PageRequest
-from peer.interfaces.web.operation_forms import list_form_operations
+from peer.interfaces.web.models import PAGES, FormChoices, Page, PageRequest
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_goals, list_values
 from peer.trust.governance.squads import is_owner_squad, list_own_squads
@@ -47,11 +47,13 @@ def build_commands_page(peer: Peer, request: PageRequest) -> Page:
 
 
 def _merge(parts: Iterable[FormChoices]) -> FormChoices:
-    merged: dict[str, Choices] = {}
+    """Return the union of each field's choices, or None if a part rules out the form."""
+    merged: dict[str, dict[str, str]] = {}
     for choices in parts:
         if choices is None:
             return None
-        merged |= choices
+        for name, values in choices.items():
+            merged[name] = merged.get(name, {}) | label_choices(values)
     return merged
 
 
@@ -63,7 +65,7 @@ def _list_agent_choices(peer: Peer) -> FormChoices:
     return choices if agents else None
 
 
-def list_halt_scopes(peer: Peer) -> dict[str, str]:
+def _list_scopes(peer: Peer) -> dict[str, str]:
     """Return the label of each scope in this cluster that a halt or a charter can have."""
     cluster = peer.identity.cluster
     members = sorted(get_authorization(peer.local).active_members)
@@ -72,14 +74,14 @@ def list_halt_scopes(peer: Peer) -> dict[str, str]:
 
 
 def _list_scope_choices(peer: Peer) -> FormChoices:
-    return {"scope": list_halt_scopes(peer)}
+    return {"scope": _list_scopes(peer)}
 
 
 def _list_retirement_choices(peer: Peer, noun: Literal["goal", "value"]) -> FormChoices:
     charters = get_authorization(peer.local).policy.charters
     entries = list_goals(charters) if noun == "goal" else list_values(charters)
     ids = {each["id"] for each in entries if each["id"]}
-    return {"id": sorted(ids), "scope": list_halt_scopes(peer)} if ids else None
+    return {"id": sorted(ids), "scope": _list_scopes(peer)} if ids else None
 
 
 def _list_resume_choices(peer: Peer) -> FormChoices:

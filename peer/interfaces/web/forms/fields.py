@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Mapping
 from typing import Any, Literal, NamedTuple
 
-from peer.interfaces.operation import Operation
+from peer.interfaces.operation import Operation, list_operations
 from peer.interfaces.parameters import Parameter, parse_line
 from peer.interfaces.web.forms.wording import omit_options, replace_options
 from peer.interfaces.web.models import Choices
@@ -31,6 +31,11 @@ class Field(NamedTuple):
     value: str
     choices: Mapping[str, str]
     attributes: Mapping[str, object]
+
+
+def list_form_operations() -> dict[str, Operation[Any, ..., Any]]:
+    """Return the operations that allow forms, by their words."""
+    return {each.words: each for each in list_operations() if "form" in each.callers}
 
 
 def make_form_id(words: str, fixed: Mapping[str, object]) -> str:
@@ -65,7 +70,7 @@ def list_fields(
     for name, wording in ask.items():
         if (parameter := parameters.get(name)) is None:
             continue
-        labels = _label_choices(choices.get(name, parameter.choices))
+        labels = label_choices(choices.get(name, parameter.choices))
         if name in choices and not labels.keys() - {""}:
             if parameter.is_required:
                 return None
@@ -78,7 +83,8 @@ def list_fields(
     return fields
 
 
-def _label_choices(choices: Choices) -> dict[str, str]:
+def label_choices(choices: Choices) -> dict[str, str]:
+    """Return the label of each choice, which is its value unless it has another."""
     return dict(choices) if isinstance(choices, Mapping) else {each: each for each in choices}
 
 

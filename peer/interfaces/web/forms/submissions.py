@@ -22,14 +22,14 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 from peer.bus.mail.attachments import AttachmentSource, format_file_name
 from peer.home.clock import SystemEntropy
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web import pages
-from peer.interfaces.web.forms.wording import ALLOW_SECRET, build_error_page
+from peer.interfaces.web.forms.wording import ALLOW_SECRET, build_error_page, omit_advice
 from peer.interfaces.web.models import (
     CommandOutput,
     Form,
     FormHandler,
     FormResult,
     Page,
+    PageBuilder,
     PageRequest,
     UploadForm,
 )
@@ -38,6 +38,7 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, So
 MAX_BODY_BYTES = 1 << 20
 MAX_UPLOAD_BYTES = 256 << 20
 _MAX_REMEMBERED_FORMS = 1_000
+PageRenderer = Callable[[Peer, PageBuilder, PageRequest], str]
 
 
 class _OversizedFormError(UsageError):
@@ -60,9 +61,10 @@ class Submissions:
         outputs: The latest output of each form of the Commands page, by the operation's words.
     """
 
-    def __init__(self, open_peer: Callable[[], Peer]) -> None:
+    def __init__(self, open_peer: Callable[[], Peer], render_page: PageRenderer) -> None:
         self.outputs: dict[str, CommandOutput] = {}
         self._open_peer = open_peer
+        self._render_page = render_page
         self._lock = Lock()  # Serializes forms, so that a double click finds the first result.
         self._results: OrderedDict[str, FormResult] = OrderedDict()
 
@@ -86,7 +88,7 @@ class Submissions:
                         peer, form, **request.path_params
                     )
                 if isinstance(result, Page):
-                    return _render(peer, result)
+                    return self._render(peer, result)
                 self._store(form["form"], result)
         except SomaError as error:
             return self._reject(error, form)
@@ -98,7 +100,7 @@ class Submissions:
         return RedirectResponse(f"{next_path}?{query}{'#' * bool(fragment)}{fragment}", status_code)
 
     def _store(self, submission_id: str, result: FormResult) -> None:
-        self._results[submission_id] = result
+        self._results[submission_id] = result._replace(message=omit_advice(result.message))
         if len(self._results) > _MAX_REMEMBERED_FORMS:
             self._results.popitem(last=False)
         if result.output:
@@ -106,11 +108,11 @@ class Submissions:
 
     def _reject(self, error: SomaError, form: Form) -> Response:
         with self._open_peer() as peer:
-            return _render(peer, build_error_page(error, form), get_status_code(error))
+            return self._render(peer, build_error_page(error, form), get_status_code(error))
 
-
-def _render(peer: Peer, page: Page, status_code: int = 200) -> Response:
-    return HTMLResponse(pages.render_page(peer, lambda *_: page, PageRequest({}, {})), status_code)
+    def _render(self, peer: Peer, page: Page, status_code: int = 200) -> Response:
+        html = self._render_page(peer, lambda *_: page, PageRequest({}, {}))
+        return HTMLResponse(html, status_code)
 
 
 def get_status_code(error: SomaError) -> int:

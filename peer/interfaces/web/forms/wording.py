@@ -58,15 +58,22 @@ def omit_options(text: str) -> str:
     return "; ".join([first, *(clause for clause in others if not _SYNTAX.search(clause))])
 
 
+def omit_advice(output: str) -> str:
+    """Return a command's output without advice in the command line's syntax. Quotations stay."""
+    kept: list[str] = []
+    for line in output.split("\n"):
+        text = line if MARGIN in line else omit_options(line)
+        if MARGIN in line or not kept or not _SYNTAX.search(text):
+            kept.append(text)
+    return "\n".join(kept)
+
+
 def reword_output(lines: Iterable[str], operation: Operation[Any, ..., Any]) -> str:
-    """Return an operation's output without advice in the command line's syntax."""
-    reworded: list[str] = []
-    for line in map(unstyle, lines):
-        is_quotation = MARGIN in line
-        text = line if is_quotation else omit_options(replace_options(line, operation))
-        if is_quotation or not reworded or not _SYNTAX.search(text):
-            reworded.append(text)
-    return "\n".join(reworded)
+    """Return an operation's output as one text that speaks of fields."""
+    plain = map(unstyle, lines)
+    return omit_advice(
+        "\n".join(line if MARGIN in line else replace_options(line, operation) for line in plain)
+    )
 
 
 def replace_placeholders(text: str, parameters: Sequence[Parameter]) -> str:
