@@ -19,7 +19,7 @@ from peer.agents.requests.records import TeamRecords
 from peer.agents.routines.status import describe_routine
 from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.runner.launcher import end_dead_turn
-from peer.agents.snapshots.changes import load_changes
+from peer.agents.snapshots.changes import MAX_LISTED_FILES, load_changes
 from peer.agents.snapshots.store import open_store
 from peer.agents.snapshots.tracking import read_diff
 from peer.agents.snapshots.undo import UndoPlan, apply_undo, plan_undo
@@ -37,7 +37,7 @@ from peer.agents.watch import AgentWatch
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
 from peer.home.storage import state_keys
-from peer.home.text import Row
+from peer.home.text import Row, truncate
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.conversation import (
     find_open_question,
@@ -62,7 +62,12 @@ from peer.interfaces.web.models import (
     choose_next_path,
     require_form_text,
 )
-from peer.interfaces.web.paging import choose_paging, parse_number
+from peer.interfaces.web.paging import (
+    choose_paging,
+    choose_weighted_paging,
+    measure_html,
+    parse_number,
+)
 from peer.platform.encoding import decode_bytes, decode_ending
 from peer.platform.untrusted_files import open_untrusted_file
 from peer.service.tick.agents import tick_agent
@@ -74,6 +79,8 @@ MAX_REQUESTS = 5
 MAX_CHANGES = 5
 MAX_LISTED = 5  # The approvals, rules, routines and orders on one page.
 MAX_CHAT_BYTES = 45_000
+MAX_DIFF_PART_BYTES = 70_000
+MAX_DIFF_LINE_CHARS = 5_000
 MAX_NOTES_BYTES = 16_000
 MAX_WHOLE_NOTES_BYTES = 4 << 20
 
@@ -305,6 +312,14 @@ def build_undo_page(peer: Peer, request: PageRequest) -> Page:
         reverse = {folder: pair[::-1] for folder, pair in commits.items()}
         diff = read_diff(agent, changes._replace(commits=reverse))
         sequel = undo.describe_sequel(agent, plan.turn)
+    lines = [
+        truncate(line, MAX_DIFF_LINE_CHARS)
+        for line in diff.splitlines()
+        if not line.startswith(("diff --git", "index "))
+    ]
+    sizes = [measure_html(line) + len('<span class="plus"></span>') for line in lines]
+    diff_paging = choose_weighted_paging(request, sizes, MAX_DIFF_PART_BYTES, "lines")
+    warnings = list(undo.list_warnings(plan))
     values = {
         "sequel": sequel,
         "name": name,
@@ -312,8 +327,10 @@ def build_undo_page(peer: Peer, request: PageRequest) -> Page:
         "request_id": turn.request_id,
         "digest": _hash_plan(plan),
         "steps": undo.list_steps(plan),
-        "warnings": list(undo.list_warnings(plan)),
-        "diff": diff,
+        "warnings": warnings,
+        "warning_paging": choose_paging(request, len(warnings), MAX_LISTED_FILES, "stays"),
+        "diff": diff_paging.select(lines),
+        "diff_paging": diff_paging,
     }
     return Page("undo.html", "Team", f"Take back {undo.format_subject(name, plan)}?", values)
 
