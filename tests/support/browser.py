@@ -5,15 +5,21 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import socket
 import subprocess
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from threading import Thread
 from typing import Any
 
 import pytest
 
+from peer.interfaces.locator import Locator
+from peer.interfaces.web import auth
+from peer.interfaces.web.server import Dashboard, serve_dashboard
+from peer.interfaces.web.sync import DashboardSync
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.processes import ChildProcess
@@ -182,3 +188,24 @@ def open_dashboard(cli: PeerCli, name: str) -> Iterator[Browser]:
             yield window
         finally:
             window.driver.quit()
+
+
+@contextmanager
+def serve_without_ticks(cli: PeerCli, name: str) -> Iterator[Browser]:
+    """Do the same in this process and without a sync, so that a test controls the data."""
+    folder, identity = Locator(home=str(cli.home), name=name, environment={}).identity()
+    with pytest.MonkeyPatch.context() as patch, socket.create_server(("127.0.0.1", 0)) as listener:
+        patch.setattr(DashboardSync, "poll", lambda *_: "")
+        site = Dashboard(folder, identity, f"127.0.0.1:{listener.getsockname()[1]}")
+        with site.open_peer() as peer:
+            token = auth.issue_login_token(peer.home, site.clock, site.entropy)
+        thread = Thread(target=serve_dashboard, args=(site, listener))
+        thread.start()
+        try:
+            window = Browser(f"{site.origin}/enter?t={token}")
+            with window.driver:
+                yield window
+        finally:
+            assert site.server is not None
+            site.server.should_exit = True
+            thread.join()

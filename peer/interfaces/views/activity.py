@@ -28,14 +28,15 @@ _OUTAGE_GROUP_MS = 15 * 60_000  # Peers that stop within this window probably sh
 
 
 def summarize_activity(
-    peer: LocalPeer, since_ms: int, *, omit_current: bool = False
+    peer: LocalPeer, since_ms: int, *, omit_current: bool = False, limit: int | None = MAX_ENTRIES
 ) -> list[ActivityEntry]:
-    """Return the most important recent events, at most `MAX_ENTRIES`, oldest first.
+    """Return the most important recent events, oldest first.
 
     Args:
         peer: The local peer.
         since_ms: The Unix time at which the summary starts.
         omit_current: Leave out open problems, for callers that list them separately.
+        limit: The largest number of entries, or None for all.
     """
     problems = [
         problem
@@ -50,7 +51,7 @@ def summarize_activity(
     ]
     ranked += _summarize_publications(peer, since_ms)
     ranked.sort(key=lambda row: (-row[0], -row[1]))
-    return [entry for _, _, entry in sorted(ranked[:MAX_ENTRIES], key=lambda row: row[1])]
+    return [entry for _, _, entry in sorted(ranked[:limit], key=lambda row: row[1])]
 
 
 def _summarize_dead_peers(problems: list[Problem]) -> Iterator[RankedEntry]:

@@ -44,7 +44,9 @@ def list_direct_questions(peer: LocalPeer, *, summarize: bool = True) -> list[Ac
             sender=peer.short_name(message.author),
             id=message.id,
         )
-        for message, text in _find_unanswered_questions(peer)
+        for message, text in _find_unanswered_questions(
+            peer, _MAX_EXAMINED_MESSAGES if summarize else -1
+        )
         if is_for_user(peer, message) or (message.read_at is None and not message.is_internal)
     ]
     if summarize and (omitted_count := len(items) - _MAX_LISTED_MESSAGES) > 1:
@@ -111,10 +113,10 @@ def _describe_direct_question(peer: LocalPeer, message: StoredMessage, question:
     return describe_question(sender, question)
 
 
-def _find_unanswered_questions(peer: LocalPeer) -> Iterator[tuple[StoredMessage, str]]:
-    """Yield each direct question that was neither answered nor retracted, with its text."""
+def _find_unanswered_questions(peer: LocalPeer, limit: int) -> Iterator[tuple[StoredMessage, str]]:
+    """Yield the open direct questions with their texts. It reads `limit` rows, or all for -1."""
     read_since_ms = peer.clock.wall_ms() - _READ_QUESTION_LIFETIME_MS
-    messages = peer.home.messages.list_unanswered(read_since_ms, _MAX_EXAMINED_MESSAGES)
+    messages = peer.home.messages.list_unanswered(read_since_ms, limit)
     links = peer.home.nodes.get_incoming_links([message.id for message in messages])
     for message in messages:
         is_retracted = any(

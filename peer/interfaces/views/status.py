@@ -40,10 +40,13 @@ if TYPE_CHECKING:
 _STUCK_TICK_MS = 120_000
 
 
-def build_status(peer: LocalPeer) -> Status:
-    """Build a peer's status from its home, and check that the shared folder is available."""
+def build_status(peer: LocalPeer, *, summarize: bool = True) -> Status:
+    """Build a peer's status from its home, and check that the shared folder is available.
+
+    `summarize` lets one action item stand for the rest of a long list of similar ones.
+    """
     refresh_views(peer)
-    action_items = list_action_items(peer)
+    action_items = list_action_items(peer, summarize=summarize)
     home = peer.home
     state = peer.home.state
     auth = get_authorization(peer)

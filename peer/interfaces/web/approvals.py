@@ -1,21 +1,33 @@
-"""The dashboard's forms that decide approvals, correct calls, and add and revoke rules.
+"""The dashboard's page of an approval, and its forms that decide approvals and correct calls.
 
 A form names an approval by its ID, which stands for the content that the page showed. It names a
 field by its position, because a field's name may contain characters that a browser changes.
+
+A correction that may be a slip is not applied at once. The approval's page comes back with the
+finding, and with a checkbox whose value stands for exactly those corrections.
 """
 
 from __future__ import annotations
 
 import json
-from contextlib import suppress
+from collections.abc import Mapping
+from contextlib import nullcontext, suppress
 from typing import NamedTuple
 
-from peer.channels.approval_messages import apply_corrections
+from peer.agents.connections.fields import HEADERS
+from peer.channels.approval_messages import apply_corrections, hash_corrections
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.rule_terms import ANY, EXACT, RuleDraft
-from peer.interfaces.views.approvals import describe_next_step
 from peer.interfaces.web import stewards
-from peer.interfaces.web.models import Form, FormResult, Page, choose_next_path
+from peer.interfaces.web.models import (
+    FieldError,
+    Form,
+    FormResult,
+    Page,
+    PageRequest,
+    blame_field,
+    choose_next_path,
+)
 from peer.trust.approvals.decisions import (
     check_decision,
     decide,
@@ -23,38 +35,43 @@ from peer.trust.approvals.decisions import (
     list_approvals,
     select_approval,
 )
-from peer.trust.approvals.fields import check_maximum, is_number
+from peer.trust.approvals.fields import check_maximum, convert_corrections
 from peer.trust.approvals.kinds import REMOTE_KIND, format_id, is_rule
-from peer.trust.approvals.presentation import (
-    ShownField,
-    escape_name,
-    format_editable,
-    list_shown_fields,
-    parse_edit,
-)
+from peer.trust.approvals.presentation import format_editable, parse_edit
+from peer.trust.approvals.slips import find_slips
 from peer.trust.approvals.store import NO_OPTIONS, Approval
+from peer.trust.approvals.wording import (
+    find_path_index,
+    label_field,
+    split_path,
+    summarize_fields,
+)
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
-VALUE_PREFIX = "value-"
 _ID_PREFIX = "id-"
-_TERM_PREFIXES = ("allow-", "limit-")
 _MAX_INPUT_CHARS = 32  # A phone shows no more in a one-line input.
+_HEADING_CHARS = 90
+_NO_CORRECTIONS: Mapping[str, str] = {}
 
 
 class FormField(NamedTuple):
-    """A field of an approval on a page.
+    """A field of a call that the user can correct.
 
     Attributes:
         number: Its position among the approval's fields.
-        shown: Its escaped name and value.
+        label: Its name for a person.
         editable: The initial text of its input.
-        needs_number: Whether a correction must be a number. The browser then catches a mistake.
+        is_boolean: Whether it is true or false.
+        is_path: Whether it is a part of the call's address.
+        slip: The reason to look at its correction again, or "".
     """
 
     number: int
-    shown: ShownField
+    label: str
     editable: str
-    needs_number: bool
+    is_boolean: bool
+    is_path: bool
+    slip: str
 
     @property
     def is_text(self) -> bool:
@@ -62,31 +79,76 @@ class FormField(NamedTuple):
         return "\n" in self.editable or len(self.editable) > _MAX_INPUT_CHARS
 
 
-class _Question(NamedTuple):
-    """A field that needs a term: its position, its escaped name and value, and its type."""
-
-    number: int
-    label: str
-    value: str
-    is_number: bool
-
-
-def list_form_fields(approval: Approval) -> list[FormField]:
-    """Return the fields of an approval in the order in which they are shown."""
-    numbers = {name: number for number, name in enumerate(approval.fields)}
-    return [
+def list_form_fields(
+    approval: Approval, corrections: Mapping[str, str] = _NO_CORRECTIONS
+) -> list[FormField]:
+    """Return the fields that can be corrected, the short ones first, with any corrections."""
+    slips = find_slips(approval.fields, corrections)
+    headers = [f"header.{name}" for name in HEADERS if split_path(approval.text)]
+    fields = [
         FormField(
-            numbers[shown.name],
-            shown,
-            format_editable(value),
-            type(value) in (int, float),
+            number,
+            label_field(approval.text, name),
+            format_editable(corrections.get(name, value)),
+            isinstance(value, bool),
+            find_path_index(approval.text, name) is not None,
+            slips.get(name, ""),
         )
-        for shown in list_shown_fields(approval.fields)
-        for value in [approval.fields[shown.name]]
+        for number, (name, value) in enumerate(approval.fields.items())
+        if name not in headers
     ]
+    return sorted(fields, key=lambda field: field.is_text)
 
 
-def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResult:
+def summarize_values(approval: Approval) -> str:
+    """Return the first values of a call for its heading, which has its address already."""
+    fields = {
+        name: value
+        for name, value in approval.fields.items()
+        if find_path_index(approval.text, name) is None and not name.startswith("header.")
+    }
+    return summarize_fields(fields, _HEADING_CHARS)
+
+
+def find_shown_approval(peer: Peer, id: str) -> Approval:
+    """Return the approval that a page has shown, or raise `NotFoundError`."""
+    try:
+        return find_approval(peer.local, id)
+    except NotFoundError:
+        problem = "this is already decided, has changed or was withdrawn"
+        raise NotFoundError(problem, "Team lists the current approvals") from None
+
+
+def build_approval_page(peer: Peer, request: PageRequest) -> Page:
+    """Build the page that shows all of one approval or rule, however long it is."""
+    approval = find_shown_approval(peer, request.path["id"])
+    return _build_page(peer, approval, request.query, {})
+
+
+def _build_page(peer: Peer, approval: Approval, form: Form, corrections: Mapping[str, str]) -> Page:
+    title = "A rule" if is_rule(approval) else "An approval"
+    values = {
+        "record": approval,
+        "corrected": apply_corrections(approval, corrections),
+        "corrections": corrections,
+        "confirmation": hash_corrections(corrections),
+        "next": choose_next_path(form.get("next", ""), "/"),
+        "steward": stewards.find_local_steward(peer),
+    }
+    return Page("approval.html", "Team", "Check your correction" if corrections else title, values)
+
+
+def ask_about_slips(peer: Peer, draft: RuleDraft, form: Form) -> Page | None:
+    """Return the page that points out the possible slips, unless the user has confirmed them."""
+    approval, corrections = draft.approval, draft.corrections
+    is_confirmed = form.get("confirmed") == hash_corrections(corrections)
+    if is_confirmed or not find_slips(approval.fields, corrections):
+        return None
+    check_decision(approval, approve=True, always=False, options=draft.options)
+    return _build_page(peer, approval, form, corrections)
+
+
+def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResult | Page:
     """Handle the form with which the user or a steward gives or denies an approval.
 
     Args:
@@ -97,7 +159,7 @@ def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResul
     """
     approve = _parse_decision(decision)
     next_path = choose_next_path(form.get("next", ""), "/")
-    approval = find_approval(peer.local, id)
+    approval = find_shown_approval(peer, id)
     command = f"peer approve {format_id(approval)}{'' if approve else ' --deny'}"
     reason = "" if approve else form.get("text", "")
     if approval.decider == "steward":
@@ -105,17 +167,17 @@ def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResul
         output = stewards.run_as_steward(peer, words, form.get("passphrase", ""))
         return FormResult(next_path, f"{output}.", command)
     always = approve and bool(form.get("always"))
-    draft = RuleDraft(approval, _read_corrections(approval, form) if approve else {})
-    options = (_read_terms(draft, form) if always else draft).options
-    decided = decide(
-        peer.local, approval, approve=approve, reason=reason, always=always, options=options
-    )
-    lines = _describe_outcome(approval, decided)
-    if options.corrections:
-        lines.append(f"You have corrected {', '.join(map(escape_name, options.corrections))}.")
-    lines.append(describe_next_step(decided))
+    draft = RuleDraft(approval, read_corrections(approval, form) if approve else {})
+    if page := ask_about_slips(peer, draft, form):
+        return page
+    options = (read_terms(draft, form) if always else draft).options
+    numbers = [number for number, name in enumerate(approval.fields) if name in draft.corrections]
+    with blame_field(f"value-{numbers[0]}") if len(numbers) == 1 else nullcontext():
+        decided = decide(
+            peer.local, approval, approve=approve, reason=reason, always=always, options=options
+        )
     command = "" if options != NO_OPTIONS else command + " --always" * always
-    return FormResult(next_path, "\n".join(filter(None, lines)), command)
+    return FormResult(next_path, "\n".join(_describe_outcome(approval, decided)), command)
 
 
 def decide_selected(peer: Peer, form: Form) -> FormResult:
@@ -128,25 +190,30 @@ def decide_selected(peer: Peer, form: Form) -> FormResult:
     approve = _parse_decision(form.get("decision", ""))
     ids = [name.removeprefix(_ID_PREFIX) for name in form if name.startswith(_ID_PREFIX)]
     if not ids:
-        raise UsageError("no approval is selected", "go back, and tick the box of each one")
+        raise UsageError("no approval is selected", "tick the box of each one")
     candidates = [each for each in list_approvals(peer.local) if each.decider == "user"]
     try:
         approvals = [select_approval(candidates, id) for id in ids]
         for approval in approvals:
             check_decision(approval, approve=approve, always=False)
+    except NotFoundError:
+        problem = "nothing was decided: one of them is already decided, or has changed"
+        raise NotFoundError(problem, "check the selection, and try again") from None
     except SomaError as error:
         error.args = (f"nothing was decided: {error}",)
         raise
-    lines = []
+    lines, has_problem = [], False
     for approval in approvals:
         try:
             decided = decide(peer.local, approval, approve=approve)
         except SomaError as error:
             lines.append(f"The decision on {approval.id} has failed: {error}.")
+            has_problem = True
         else:
             lines += _describe_outcome(approval, decided)
     command = f"peer approve {' '.join(ids)}{'' if approve else ' --deny'}"
-    return FormResult(choose_next_path(form.get("next", ""), "/"), "\n".join(lines), command)
+    next_path = choose_next_path(form.get("next", ""), "/")
+    return FormResult(next_path, "\n".join(lines), command, has_problem)
 
 
 def _parse_decision(decision: str) -> bool:
@@ -155,59 +222,38 @@ def _parse_decision(decision: str) -> bool:
     return decision == "approve"
 
 
-def build_rule_page(peer: Peer, form: Form, id: str) -> Page:
-    """Return the page that asks for the terms of a rule, or that states the complete rule."""
-    approval = find_approval(peer.local, id)
-    draft = RuleDraft(approval, _read_corrections(approval, form))
-    check_decision(approval, approve=True, always=True, options=draft.options)
-    sentence = problem = ""
-    if form.get("preview") or not draft.fields:
-        try:
-            sentence = _read_terms(draft, form).describe()
-        except UsageError as error:
-            problem = str(error)
-    numbers = {name: number for number, name in enumerate(approval.fields)}
-    values = {
-        "record": apply_corrections(approval, draft.corrections),
-        "corrections": json.dumps(draft.corrections),
-        "questions": [
-            _Question(
-                numbers[name], draft.format_label(name), draft.preview_value(name), is_number(value)
-            )
-            for name, value in draft.fields.items()
-        ],
-        "answers": {key: text for key, text in form.items() if key.startswith(_TERM_PREFIXES)},
-        "sentence": sentence,
-        "problem": problem,
-        "next": choose_next_path(form.get("next", ""), "/"),
-    }
-    return Page("rule.html", "", "A new rule", values)
+def read_corrections(approval: Approval, form: Form) -> dict[str, str]:
+    """Return the values that the user has changed, in this form or before the page of a rule.
 
-
-def _read_corrections(approval: Approval, form: Form) -> dict[str, str]:
-    """Return the values that the user has changed, in this form or before the page of a rule."""
+    Raises:
+        UsageError: One has the wrong type. The error names its field.
+    """
     if "corrections" in form:
         with suppress(ValueError, TypeError, RecursionError):
             return {name: str(text) for name, text in dict(json.loads(form["corrections"])).items()}
         raise UsageError("the form is damaged", "reload the page")
     corrections = {}
     for number, (name, value) in enumerate(approval.fields.items()):
-        edited = form.get(f"{VALUE_PREFIX}{number}")
+        edited = form.get(f"value-{number}")
         if edited is not None and (text := parse_edit(value, edited)) is not None:
+            with blame_field(f"value-{number}"):
+                convert_corrections(approval.fields, {name: text})
             corrections[name] = text
     return corrections
 
 
-def _read_terms(draft: RuleDraft, form: Form) -> RuleDraft:
-    """Return a draft with the term of each field, or raise `UsageError` if one is missing."""
+def read_terms(draft: RuleDraft, form: Form) -> RuleDraft:
+    """Return a draft with the term of each field, or raise a `UsageError` that names one."""
     numbers = {name: number for number, name in enumerate(draft.approval.fields)}
     for name, value in draft.fields.items():
-        term = form.get(f"allow-{numbers[name]}", "")
+        choice, limit = f"allow-{numbers[name]}", f"limit-{numbers[name]}"
+        term = form.get(choice, "")
         if term == "max":
-            term = form.get(f"limit-{numbers[name]}", "").strip()
-            check_maximum(name, value, term)
+            term = form.get(limit, "").strip()
+            with blame_field(limit):
+                check_maximum(draft.format_label(name), value, term)
         elif term not in (EXACT, ANY):
-            raise UsageError(f"{draft.format_label(name)} has no answer", "choose one")
+            raise FieldError(choice, f"{draft.format_label(name)} has no answer", "choose one")
         draft = draft.answer(name, term)
     return draft
 
@@ -217,4 +263,6 @@ def _describe_outcome(approval: Approval, decided: Approval) -> list[str]:
     if decided.kind == REMOTE_KIND:
         return [f"Your decision on {decided.id} takes effect when {decided.sender} receives it."]
     notes = [note for note in decided.notes if note not in approval.notes]
-    return notes if is_rule(approval) and notes else [f"{decided.id} is {decided.state}.", *notes]
+    if is_rule(approval) and notes:
+        return notes
+    return [f"{decided.id} is {decided.state}: {decided.summary}.", *notes]

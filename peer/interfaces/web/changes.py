@@ -13,14 +13,11 @@ from peer.agents.requests.records import TeamRecords
 from peer.agents.snapshots.changes import load_changes
 from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
-from peer.home.text import Row, format_count, one_line
+from peer.home.text import Row, format_count
 from peer.platform.dates import convert_to_local_time
 from soma_protocol import DAY_MS
 
-MAX_SHOWN = 8
-MAX_CHANGES = 200
 _MAX_PATHS = 3
-_MAX_CALL_CHARS = 140
 
 
 class Change(NamedTuple):
@@ -44,7 +41,7 @@ class Change(NamedTuple):
 
 
 def describe_changes(host: LocalPeer) -> Row:
-    """Return the changes since local midnight as `first`, `rest` and `omitted_count`.
+    """Return the changes since local midnight as `rows`.
 
     Calls come before files, because an agent edits its notes in most turns, and then the newest.
     `count` is the number of those that may be in effect, and `gaps` names the unreadable agents.
@@ -57,14 +54,12 @@ def describe_changes(host: LocalPeer) -> Row:
             listed = records.read(name, partial(_list_changes, since_ms))
             changes += listed or ()
             if listed is None:
-                gaps.append(f"This machine has no readable records of {name}.")
+                gaps.append(name)
     changes.sort(key=lambda change: (change.is_call, change.at), reverse=True)
     return {
-        "first": changes[:MAX_SHOWN],
-        "rest": changes[MAX_SHOWN:MAX_CHANGES],
-        "omitted_count": len(changes[MAX_CHANGES:]),
+        "rows": changes,
         "count": sum(change.outcome not in ("refused", "undone") for change in changes),
-        "gaps": gaps,
+        "gaps": [f"This machine has no readable records of {', '.join(gaps)}."] if gaps else [],
     }
 
 
@@ -72,7 +67,7 @@ def _list_changes(since_ms: int, agent: LocalPeer) -> list[Change]:
     changes = []
     for each in list_recent_actions(agent, since_ms):
         call = each.action
-        text = one_line(f"{call.connection} {call.call} {call.arguments or ''}", _MAX_CALL_CHARS)
+        text = f"{call.call} on {call.connection}" + f" · {call.arguments}" * bool(call.arguments)
         text += f" ({call.remark})" if call.remark else ""
         outcome = "no reply, repeat denied" if each.is_repeat_denied else call.outcome
         changes.append(Change(each.at, agent.name, str(each.request), outcome, text, True))

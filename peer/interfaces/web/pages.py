@@ -34,6 +34,7 @@ from peer.interfaces.web import (
     messages,
     operation_forms,
     requests,
+    rules,
     spending,
     team,
 )
@@ -53,8 +54,9 @@ from peer.interfaces.web.models import (
 )
 from peer.interfaces.web.network.page import build_network_page
 from peer.membership.stewards.describe import format_key_fingerprint
-from peer.trust.approvals.kinds import format_id, suggest_decision
+from peer.trust.approvals.kinds import format_id, is_rule, suggest_decision
 from peer.trust.approvals.presentation import describe_origin, escape_text
+from peer.trust.approvals.wording import list_call_fields
 from peer.trust.policy import list_own_machines
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
@@ -63,6 +65,9 @@ _CORE_PAGES = Pages(
     folder=os.path.dirname(__file__),
     pages={
         "/": team.build_team_page,
+        "/approvals": rules.build_rules_page,
+        "/approvals/{id}": approvals.build_approval_page,
+        "/approvals/{id}/rule": rules.build_new_rule_page,
         "/agents/{name}": agent.build_agent_page,
         "/agents/{name}/undo/{turn}": agent.build_undo_page,
         "/requests": requests.build_requests_page,
@@ -79,7 +84,8 @@ _CORE_PAGES = Pages(
         "/run/{path:path}": operation_forms.submit_form,
         "/agents/{name}/undo/{turn}": agent.submit_undo,
         "/approvals": approvals.decide_selected,
-        "/approvals/{id}/rule": approvals.build_rule_page,
+        "/approvals/{id}/rule": rules.continue_new_rule,
+        "/approvals/{id}/revoke": rules.revoke_unused,
         "/approvals/{id}/{decision}": approvals.decide_approval,
         "/charter/goals": charter.add_goal,
         "/charter/values": charter.add_value,
@@ -137,7 +143,7 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
     action_items = page.values.get("action_items")
     if action_items is None:
         refresh_views(peer.local)
-        action_items = list_action_items(peer.local)
+        action_items = list_action_items(peer.local, summarize=False)
     agents = list(map(peer.local.full_address, list_own_agents(peer.local)))
     from_agents = peer.home[RequestStore].count_unread(agents)
     template = _load_templates().get_template(page.template)
@@ -181,7 +187,10 @@ def _load_templates() -> Environment:
         format_id=format_id,
         describe_origin=describe_origin,
         escape_text=escape_text,
+        is_rule=is_rule,
+        list_call_fields=list_call_fields,
         list_form_fields=approvals.list_form_fields,
+        summarize_values=approvals.summarize_values,
         box_height=graphs.BOX_HEIGHT,
         identicon=charts.draw_identicon,
         progress_bar=charts.draw_progress_bar,

@@ -11,9 +11,11 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from peer.agents.status import AgentSummary, list_agent_turns, open_agent_records
+from peer.home.action_item import ActionItem
 from peer.home.text import Row, format_count, format_timestamp
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.status import describe_obstacle
+from peer.interfaces.reading import open_mailbox
 from peer.interfaces.views.action_items import summarize_action_items
 from peer.interfaces.views.activity import summarize_activity
 from peer.interfaces.views.members import Member, list_members
@@ -25,15 +27,23 @@ from peer.interfaces.web.charter import describe_charter
 from peer.interfaces.web.messages import list_conversations
 from peer.interfaces.web.models import Page, PageRequest
 from peer.interfaces.web.network.members import describe_member
+from peer.interfaces.web.paging import choose_paging
 from peer.interfaces.web.requests import describe_open_requests
-from peer.trust.approvals.decisions import list_pending
-from peer.trust.approvals.kinds import format_id
+from peer.trust.approvals.decisions import list_in_transit, list_pending
+from peer.trust.approvals.kinds import format_id, has_rule_kind
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError
 
 MAX_CONVERSATIONS = 6
 MAX_REQUESTS = 6
-MAX_WARNINGS = 5
+_PAGE_SIZES = {
+    "attention": 10,
+    "decided": 3,
+    "changes": 8,
+    "agents": 15,
+    "warnings": 5,
+    "activity": 7,
+}
 _ITEM_LINKS = {
     "agent_message": ("/messages/{}", "Read"),
     "failed_call": ("/messages/{}", "Read"),
@@ -83,7 +93,7 @@ def describe_agent(peer: Peer, members: Sequence[Member], agent: AgentSummary) -
 
 def build_team_page(peer: Peer, request: PageRequest) -> Page:
     """Build the opening page: problems, action items, requests, changes, agents and the charter."""
-    status = build_status(peer.local)
+    status = build_status(peer.local, summarize=False)
     problems = _list_headline_problems(status)
     items = status.action_items
     action_items = [item for item in items if item.needs_user]
@@ -94,27 +104,31 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
     since_ms = peer.local.clock.wall_ms() - DAY_MS
     team = _describe_team(peer, status)
     machines = sorted({agent.machine for agent in status.agents})
+    warnings = [item for item in items if not item.needs_user]
+    decided = [each for each in list_in_transit(peer.local) if not has_rule_kind(each)]
+    activity = [
+        entry
+        for entry in summarize_activity(peer.local, since_ms, limit=None)
+        if not subjects & {entry.id, entry.id[:8]}
+    ][::-1]
+    lists = (action_items, decided, team["changes"]["rows"], team["agents"], warnings, activity)
+    paging = {
+        name: choose_paging(request, len(rows), size, name)
+        for (name, size), rows in zip(_PAGE_SIZES.items(), lists, strict=True)
+    }
     values = {
+        "paging": paging,
+        "decided": decided,
         "team": team,
         "status": status,
         "charter": describe_charter(peer, request),
         "attention_text": attention_text,
         "problems": problems,
         "action_items": action_items,
-        "warnings": [item for item in items if not item.needs_user],
-        "max_warnings": MAX_WARNINGS,
-        "records": {
-            "approval": {
-                each.message_id or format_id(each): each for each in list_pending(peer.local)
-            },
-            "question": {message.id: message for message in peer.inbox(offline=True, limit=50)},
-        },
+        "warnings": warnings,
+        "records": _load_records(peer, paging["attention"].select(action_items)),
         "steward": stewards.find_local_steward(peer),
-        "activity": [
-            entry
-            for entry in summarize_activity(peer.local, since_ms)
-            if not subjects & {entry.id, entry.id[:8]}
-        ][::-1],
+        "activity": activity,
         "active_count": sum(
             (agent.last_turn_at or "") >= format_timestamp(since_ms) for agent in status.agents
         ),
@@ -129,6 +143,17 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
     }
     title = " ".join([*problems, attention_text]).strip()
     return Page("team.html", "Team", title or "No problems.", values)
+
+
+def _load_records(peer: Peer, items: Sequence[ActionItem]) -> Row:
+    """Return the approvals and the questions that some items are about, by kind and ID."""
+    approvals = list_pending(peer.local) if any(item.kind == "approval" for item in items) else []
+    ids = [item.id for item in items if item.kind == "question" and item.id]
+    questions = open_mailbox(peer).to_messages([*peer.home.messages.get_many(ids).values()])
+    return {
+        "approval": {each.message_id or format_id(each): each for each in approvals},
+        "question": {message.id: message for message in questions},
+    }
 
 
 def _list_headline_problems(status: Status) -> list[str]:

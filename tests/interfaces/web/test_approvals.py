@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import html
 import json
 import re
 from pathlib import Path
+from urllib.parse import urlencode
 
 import pytest
 
 from tests.support import homes
 from tests.support.browser import NEEDS_BROWSER, open_dashboard
-from tests.support.held_calls import create_shop, hold_call
+from tests.support.held_calls import add_clerk, create_shop, hold_call, hold_calls
 from tests.support.polling import wait_until
 from tests.support.servers.json_server import serve_json
 from tests.support.web_client import ParsedPage, WebClient
@@ -47,17 +47,17 @@ def test_rule_needs_an_answer_for_each_field_and_is_stated_before_it_is_saved(
     laptop = create_shop(tmp_path, monkeypatch)
     id = hold_call(laptop, {"order": HOSTILE, "amount": 4})
     web = WebClient(laptop).log_in()
-    page = web.post(f"/approvals/{id}/rule", 200)
+    page = web.get(f"/approvals/{id}/rule")
     assert (" checked" in page, ParsedPage(page).active_content) == (False, [])
     terms = {"allow-0": "exact", "allow-1": "any", "allow-2": "max", "limit-2": "10"}
     for mistake in ({"allow-1": ""}, {"limit-2": "any"}, {"corrections": "7"}):
         web.post(f"/approvals/{id}/approve", 400, always="yes", **terms | mistake)
-    page = web.post(f"/approvals/{id}/rule", 200, preview="yes", **terms)
+    page = web.get(f"/approvals/{id}/rule?preview=yes&{urlencode(terms)}")
     assert [row["state"] for row in laptop("approve", "--all", "--json").json] == ["open"]
     web.post(f"/approvals/{id}/approve", 303, always="yes", **terms)
     [rule] = laptop("approve", "--all", "--json").json
     assert "`amount` is a number up to 10 " in rule["text"]
-    assert rule["text"] in html.unescape(page)
+    assert rule["text"].replace("`", "") in ParsedPage(page).text
     with laptop.open("clerk") as agent:
         assert [json.loads(call.data)["amount"] for call in homes.list_calls(agent)] == [4]
 
@@ -100,3 +100,85 @@ def test_call_is_corrected_in_a_browser_and_its_rule_is_revoked(
             browser.press("Revoke")
             assert [row["state"] for row in laptop("approve", "--all", "--json").json] == ["open"]
             assert browser.console_messages == []
+
+
+@pytest.mark.costly
+def test_changed_sign_is_approved_only_with_the_confirmation_of_exactly_that_correction(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    laptop = create_shop(tmp_path, monkeypatch)
+    id = hold_call(laptop, {"amount": 12})
+    web, path = WebClient(laptop).log_in(), f"/approvals/{id}/approve"
+    page = web.post(path, 200, **{"value-1": "-12"})
+    [confirmed] = re.findall(r'name="confirmed" value="(\w+)"', page)
+    web.post(path, 200, confirmed=confirmed, **{"value-1": "-120"})
+    assert "the sign changes" in web.post(f"/approvals/{id}/rule", 200, **{"value-1": "-12"})
+    terms = {"allow-0": "exact", "allow-1": "any", "corrections": '{"amount": "-12"}'}
+    web.post(path, 200, always="yes", **terms)
+    assert [row["state"] for row in laptop("approve", "--all", "--json").json] == ["open"]
+    web.post(path, 303, confirmed=confirmed, **{"value-1": "-12"})
+    with laptop.open("clerk") as agent:
+        assert [call.data for call in homes.list_calls(agent)] == ['{"amount": -12}']
+
+
+@pytest.mark.integration
+def test_decision_and_revocations_wait_visibly_for_another_machine(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    laptop = create_shop(tmp_path, monkeypatch)
+    server = laptop.invite("server", "--mine")
+    add_clerk(server, "porter")
+    laptop("member", "admit", "porter")
+    server("tick")
+
+    def sync() -> None:
+        for machine in (laptop, server) * 2 + (laptop,):
+            machine("tick")
+
+    [id] = hold_calls(server, [{"amount": 12}], name="porter")
+    server("agent", "pause", "porter")
+    sync()
+    web = WebClient(laptop).log_in()
+    terms = {"allow-0": "exact", "allow-1": "any"}
+    web.post(f"/approvals/{id}/approve", always="yes", **terms)
+    assert "waiting for server" in web.get("/")
+    sync()
+    assert "waiting for server" not in web.get("/")
+    page = web.get("/approvals")
+    assert "porter may post to /refunds in shop once" in page
+    paths = re.findall(r'action="(/approvals/\w+/\w+)"', page)
+    assert len(paths) == 2
+    for path in paths:
+        assert "server receives" in web.post(path)
+    assert web.get("/approvals").count("waiting for server") == 2
+    sync()
+    assert "porter may" not in web.get("/approvals")
+    assert server("approve", "--all", "--json").json == []
+    with server.open("porter") as agent:
+        assert [(call.state, call.send_count) for call in homes.list_calls(agent)] == [
+            ("denied", 0)
+        ]
+
+
+@pytest.mark.slow
+def test_200_long_calls_are_paged_and_each_can_be_read_in_full(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    laptop = create_shop(tmp_path, monkeypatch)
+    ids = []
+    for name, body in (
+        ("clerk", {"text": "<&>" * 5_000 + "The end."}),
+        ("many", {f"field{number}": "'" * 90 for number in range(98)}),
+        ("medium", {"text": "A line.\n" * 180}),
+        ("short", {}),
+    ):
+        if name != "clerk":
+            add_clerk(laptop, name)
+        ids += hold_calls(laptop, [body | {"order": n} for n in range(50)], name=name)
+    web = WebClient(laptop).log_in()
+    pages = [web.get(f"/?attention={number}") for number in range(1, 21)]
+    assert max(len(page.encode()) for page in pages) < 100_000
+    assert "1–10 of 200" in pages[0]
+    assert sorted(re.findall(r'name="id-(\w+)"', "".join(pages))) == sorted(ids)
+    assert f"/approvals/{ids[0]}/approve" not in "".join(pages)
+    assert "<&>" * 5_000 + "The end." in ParsedPage(web.get(f"/approvals/{ids[0]}")).text
