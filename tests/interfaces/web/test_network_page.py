@@ -55,14 +55,15 @@ def test_another_machine_sees_the_link_and_each_kind_of_absence(studio: Studio) 
     laptop = studio.laptop
     studio.machines["maria"]("member", "leave")
     laptop("member", "revoke", "scout")
-    laptop("halt", "builder", "--for", "9h")
-    for name in ("newcomer", "applicant"):
-        laptop("join", str(laptop.share), "--name", name, "--home", str(laptop.base / name))
+    laptop("halt", "books", "--for", "9h")
+    studio.machines["workshop"].add_agent("newcomer")
     laptop("member", "admit", "newcomer")
-    studio.run(2, without="maria")
+    laptop("join", str(laptop.share), "--name", "applicant", "--home", str(laptop.base / "other"))
+    studio.run(1, without="maria workshop")
+    studio.machines["server"]("tick")
     page = load_page(studio, "server")
     states = read_states(page)
-    names = ("maria", "scout", "builder", "newcomer", "laptop")
+    names = ("maria", "scout", "books", "newcomer", "laptop")
     assert [states[name] for name in names] == ["left", "revoked", "paused", "never seen", "online"]
     assert "printworks → studio: open" in ParsedPage(page).text
     assert "/run/halt" not in page

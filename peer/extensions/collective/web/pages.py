@@ -24,6 +24,7 @@ from peer.trust.governance.authorization import get_authorization
 
 MAX_DECIDED_VOTES = 5
 CLUSTERS_PER_PAGE = 10
+ORDERS_PER_PAGE = 3
 
 # A refresh reads every heartbeat, which is too much for each round of the dashboard's sync.
 _REFRESH_PAUSE_MS = 10_000
@@ -72,18 +73,24 @@ def add_clusters(peer: Peer, page: Page) -> Page:
         return page.with_values(clusters=[], clusters_by_name={}, cluster_orders=[])
     report = read_cluster_report(peer.local, offline=True)[0].to_json()
     clusters, local = report["clusters"], peer.identity.cluster
-    paging = choose_paging(page.values["request"], len(clusters), CLUSTERS_PER_PAGE, "clusters")
+    request = page.values["request"]
+    paging = choose_paging(request, len(clusters), CLUSTERS_PER_PAGE, "clusters")
     shown = paging.select(clusters)
     orders = [
         order | {"clusters": [each for each in order["clusters"] if each["name"] != local]}
         for order in report["orders"]
     ]
+    orders = [order for order in orders if order["clusters"]]
+    order_paging = choose_paging(request, len(orders), ORDERS_PER_PAGE, "cluster_orders")
     refreshed_ms, _, warning = (peer.home.state.get(CLUSTERS_REFRESH) or "").partition(" ")
     return page.with_values(
         clusters=shown,
         clusters_by_name={row["name"]: row for row in clusters},
         cluster_paging=paging,
-        cluster_orders=[(order, describe_confirmations(order)) for order in orders],
+        cluster_orders=[
+            (order, describe_confirmations(order)) for order in order_paging.select(orders)
+        ],
+        order_paging=order_paging,
         # The page itself draws the direct links.
         drawing=draw_clusters(clusters) if any(row["via"] for row in clusters) else None,
         is_outdated=bool(warning),

@@ -29,6 +29,7 @@ from peer.interfaces.web.network.members import (
 from peer.interfaces.web.paging import Paging, choose_paging
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted
+from soma_protocol.governance.documents import scope_contains
 from soma_protocol.names import describe_scope
 
 MEMBERS_PER_PAGE = 20
@@ -40,7 +41,6 @@ def build_network_page(peer: Peer, request: PageRequest) -> Page:
     local = peer.local
     refresh_views(local)
     action_items = list_action_items(local)
-    authorization = get_authorization(local)
     outage = next((item for item in action_items if item.kind == "outage"), None)
     is_stale = outage is not None or is_check_overdue(local)
     orders = list_order_progress(local)
@@ -70,13 +70,30 @@ def build_network_page(peer: Peer, request: PageRequest) -> Page:
         "outage": outage,
         "is_stale": is_stale,
         "checked_ms": local.home.state.get(state_keys.LAST_WALL_MS),
-        "steward": stewards.find_local_steward(peer),
         "steward_machines": [entry.name for entry in entries if entry.kind == "steward"],
-        "halted_scopes": {halt.scope for halt in authorization.all_halts.values()},
+        **_describe_controls(peer, has_links=bool(lists["links"])),
         "describe_scope": describe_scope,
         "legend": charts.draw_heartbeat_legend(),
     }
     return Page("network.html", "Network", _summarize(entries, is_stale=is_stale), values)
+
+
+def _describe_controls(peer: Peer, *, has_links: bool) -> Row:
+    """Return the local steward, its rights, and the labels of the wide scopes that it can halt."""
+    steward, cluster = stewards.find_local_steward(peer), peer.identity.cluster
+    authorization = get_authorization(peer.local)
+    halted = {halt.scope for halt in authorization.all_halts.values()}
+
+    def may_sign(action: str, scope: str) -> bool:
+        return steward is not None and authorization.trust.may_sign(action, scope, steward.key)
+
+    def may_halt(scope: str) -> bool:
+        return may_sign("halt", scope) and not any(scope_contains(each, scope) for each in halted)
+
+    scopes = {"*": "The whole network"} if may_halt("*") else {}
+    if may_halt(cluster) and (has_links or not scopes):
+        scopes[f"*.{cluster}"] = f"The cluster {cluster}"
+    return {"steward": steward, "may_sign": may_sign, "halted_scopes": halted, "scopes": scopes}
 
 
 def _select_member(request: PageRequest, entries: Sequence[Entry]) -> PageRequest:
@@ -98,10 +115,12 @@ def _describe_rows(
     history = LivenessHistory(local.home, now_ms)
     muted, own_agents = list_muted(local.home), list_own_agents(local)
     remedies = {item.subject: item.remedy for item in action_items if item.kind == "silent_machine"}
+    failures = _list_failures(entries)
     rows = []
     for entry in paging.select(entries):
         address = local.full_address(entry.name)
         has_agents = any(each.member.machine == entry.name for each in entries)
+        remedy = remedies.get(entry.name) or _suggest_remedy(entry, has_agents=has_agents)
         rows.append(
             {
                 "entry": entry,
@@ -111,7 +130,7 @@ def _describe_rows(
                 "liveness": filters.describe_liveness(entry.member, now_ms),
                 "seen_ms": now_ms - 1000 * (entry.member.last_seen_s or 0),
                 "topics": format_record(entry.member.record),
-                "remedy": remedies.get(entry.name) or _suggest_remedy(entry.name, has_agents),
+                "remedy": remedy if entry.name in failures and entry.name != peer.name else "",
                 "halts": authorization.get_halts_for(address),
                 "has_agents": has_agents,
                 "has_page": entry.name in own_agents,
@@ -121,7 +140,16 @@ def _describe_rows(
     return rows
 
 
-def _suggest_remedy(name: str, has_agents: bool) -> str:
+def _list_failures(entries: Sequence[Entry]) -> set[str]:
+    """Return the names of the silent members. A silent machine stands for the peers on it."""
+    silent = {entry.name for entry in entries if entry.tone == "bad"}
+    return silent - {entry.name for entry in entries if entry.name != entry.group in silent}
+
+
+def _suggest_remedy(entry: Entry, *, has_agents: bool) -> str:
+    name = entry.name
+    if entry.group != name:
+        return f"run `peer doctor` on {entry.group} to find the cause"
     replacement = f"remove it with `peer member revoke {name}`"
     if has_agents:
         replacement = "move each agent with `peer agent move NAME DIR`"
@@ -143,9 +171,7 @@ def _summarize(entries: Sequence[Entry], *, is_stale: bool) -> str:
         return "No other peers yet."
     if is_stale:
         return "This machine's view is out of date."
-    failed = {entry.name for entry in peers if entry.tone == "bad"}
-    # A silent machine stands for its agents.
-    failed -= {entry.name for entry in peers if entry.name != entry.group in failed}
+    failed = _list_failures(entries)
     if len(failed) == 1:
         return f"{failed.pop()} is not responding."
     if failed:

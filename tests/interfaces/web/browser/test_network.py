@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.interfaces.web.network.page import MEMBERS_PER_PAGE
+from tests.support.agent_machines import create_laptop
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
 from tests.support.studio import Studio, simulate_studio
 
@@ -86,6 +88,7 @@ def test_founder_can_halt_and_resume_an_agent_with_the_keyboard(
 def test_halt_of_everything_names_the_peers_that_have_not_confirmed(browser: Browser) -> None:
     browser.visit("/network")
     browser.find(".network-heading summary").send_keys("\n")
+    assert browser.read(".network-heading select") == "The whole network\nThe cluster studio"
     browser.press("Sign and halt")
     browser.visit("/network")
     assert "scout, server, support, workshop." in browser.read(".order")
@@ -102,6 +105,25 @@ def test_muted_peer_is_marked_and_can_be_unmuted(browser: Browser) -> None:
     browser.wait_until(lambda: "muted" in browser.read("#maria > summary"))
     browser.press("Unmute", within="#maria")
     browser.wait_until(lambda: "muted" not in browser.read("#maria > summary"))
+
+
+@pytest.mark.slow
+def test_new_user_sees_this_machine_and_links_reach_members_on_later_pages(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.support.peer_cli.is_unit_test_running", lambda: True)
+    laptop = create_laptop(tmp_path, monkeypatch)
+    with open_dashboard(laptop, "kay") as window:
+        window.visit("/network")
+        assert "this machine" in window.read("#kay")
+        assert "Halt everything" in window.text
+        window.check_layout("network-empty")
+        for index in range(MEMBERS_PER_PAGE):
+            laptop.add_agent(f"agent{index:02}")
+        window.visit("/")
+        window.visit(f"/network#agent{index}")
+        window.wait_until(lambda: "Reputation" in window.read(f"#agent{index}"))
+        window.check_layout("network-second-page")
 
 
 @pytest.mark.slow
