@@ -41,7 +41,7 @@ def describe_usage(peer: LocalPeer, ids: Collection[str]) -> dict[str, InsightUs
 
 def list_shown_ids(peer: LocalPeer) -> list[str]:
     """Return the ids of the insights that the user's agents were shown, the latest first."""
-    latest = _read_agents(peer, ShowingStore.list_latest)
+    latest = _read_agents(peer, lambda store: store.list_latest(-1))  # SQLite's "no limit".
     showings = sorted((showing for rows in latest.values() for showing in rows), reverse=True)
     return list(dict.fromkeys(id for _, id in showings))
 

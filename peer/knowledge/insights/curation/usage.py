@@ -103,10 +103,10 @@ class ShowingStore(Store):
             for row in self._db.read_batched(sql, ids)
         }
 
-    def list_latest(self) -> list[tuple[int, str]]:
-        """Return the time in milliseconds of each insight's last showing, and its id."""
-        sql = "SELECT last_at, id FROM insight_showing"
-        return [(int(row[0]), str(row[1])) for row in self._db.read(sql)]
+    def list_latest(self, limit: int) -> list[tuple[int, str]]:
+        """Return the time in milliseconds and the id of the insights that were shown last."""
+        sql = "SELECT last_at, id FROM insight_showing ORDER BY last_at DESC LIMIT ?"
+        return [(int(row[0]), str(row[1])) for row in self._db.read(sql, limit)]
 
 
 def record_showing(

@@ -56,7 +56,8 @@ def test_search_states_its_total_and_reaches_the_last_result(browser: Browser) -
     for last in (20, 40, 45):
         browser.wait_until(lambda last=last: f"–{last} of 45" in browser.read(".pager"))  # type: ignore[misc]
         ids += [
-            row.get_attribute("id") for row in browser.driver.find_elements("css selector", ROWS)
+            str(row.get_attribute("id"))
+            for row in browser.driver.find_elements("css selector", ROWS)
         ]
         if last < 45:
             browser.find("a[rel=next]").send_keys("\n")
