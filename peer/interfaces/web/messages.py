@@ -65,16 +65,17 @@ def build_messages_page(peer: Peer, request: PageRequest) -> Page:
     if paging.start != start:
         rows = list_conversations(peer, paging.start, MAX_CONVERSATIONS)
     shown_id = chosen.id if chosen else next((row["id"] for row in rows), "")
+    thread = _describe_thread(peer, request, shown_id) if shown_id else None
     trace_id = request.query.get("trace")
     values = {
         "agents": agents,
         "conversations": rows,
         "paging": paging,
         "is_open": chosen is not None,
-        "thread": _describe_thread(peer, request, shown_id) if shown_id else None,
+        "thread": thread,
         "trace": peer.trace(trace_id) if trace_id else None,
     }
-    subject = values["thread"]["subject"] if chosen else ""
+    subject = thread["subject"] if thread and chosen else ""
     return Page("messages.html", "Messages", subject or "Messages", values)
 
 

@@ -244,6 +244,7 @@ def test_dashboard_applies_only_the_undo_that_it_has_shown(clerk: Clerk) -> None
     assert clerk.read() == before
 
 
+@pytest.mark.slow
 def test_undo_says_that_a_request_runs_again_only_while_it_will(clerk: Clerk) -> None:
     def undo_turn(number: str) -> str:
         result = clerk.laptop("agent", "undo", "clerk", "--turn", number, "--yes")
@@ -258,10 +259,10 @@ def test_undo_says_that_a_request_runs_again_only_while_it_will(clerk: Clerk) ->
     assert "its request" not in undo_turn("2")
 
 
-def test_undo_says_that_a_waiting_request_continues(clerk: Clerk) -> None:
+def test_undo_page_says_that_a_waiting_request_continues_and_pages_its_diff(clerk: Clerk) -> None:
     def ask(turn: Turn) -> None:
         tracking.begin_tracking(agent, 1, str(clerk.directory), [])
-        write_files(clerk.directory, {"a": "1"})
+        write_files(clerk.directory, {"a": "<1>\n" * 20_000})
         tracking.finish_tracking(agent)
         turn.ask("kay", "Is this right?")
 
@@ -271,3 +272,5 @@ def test_undo_says_that_a_waiting_request_continues(clerk: Clerk) -> None:
         run_turn_in_process(agent, ask, Peer.from_local)
     page = WebClient(clerk.laptop).log_in().get("/agents/clerk/undo/1")
     assert "Its request will continue when its wait is over" in page
+    assert "of 20,00" in page
+    assert len(page) < 150_000

@@ -68,6 +68,20 @@ def test_message_is_queued_then_delivered_and_fails_if_its_recipient_is_removed(
     assert "all peers, which send no receipts" in web.get("/messages")
 
 
+def test_charter_holds_a_message_and_removes_a_forbidden_recipient(cli: PeerCli) -> None:
+    (draft := cli.base / "charter.toml").write_text(
+        '[[policy]]\neffect = "send"\nkind = "note"\nverdict = "approve"\n'
+        '[[policy]]\neffect = "publish"\nkind = "*"\nverdict = "forbidden"\n'
+    )
+    cli("charter", "sign", str(draft))
+    cli("tick", "--as", "core")
+    web = WebClient(cli, "core").log_in()
+    page = web.post("/run/send", to="scout", text="Hello.", next="/messages/{id}")
+    assert list_states(page) == ["held"]
+    options = re.findall(r"<option[^>]*>([^<]+)", web.get("/messages/new"))
+    assert options == ["kay", "librarian", "scout"]
+
+
 def test_conversations_and_a_long_thread_reach_their_first_message(cli: PeerCli) -> None:
     with Peer.open(home=str(cli.home), name="core") as core:
         first, *_ = core.send("kay", [f"topic-{number}." for number in range(45)]).ids

@@ -67,8 +67,7 @@ def _find_state(records: TeamRecords, message: StoredMessage) -> str:
         )
     # A reply, or the records of the user's own agent, may arrive before the receipt.
     name = host.short_name(message.audience)
-    if host.home.messages.has_reply(message) or (
-        name in records.agents and records.read(name, lambda agent: find_message(agent, message.id))
-    ):
+    recorded = records.read(name, lambda agent: find_message(agent, message.id))
+    if (recorded and name in records.agents) or host.home.messages.has_reply(message):
         return "acknowledged"
     return "departed" if state != "expired" and has_left(host, message.audience) else state
