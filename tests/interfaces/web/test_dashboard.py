@@ -348,7 +348,7 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
     body = kay.post(
         "/run/message/reply", form=form_id, id=asked, text="so that\r\nit works", next="/"
     )
-    assert f"peer message reply {asked[:8]}" in body
+    assert "delivered to" in body
     assert "/run/message/reply" not in body
     kay.post("/run/send", form="a", to="core", text="a secret")
     kay.post("/run/knowledge/rate", form="b", id=insight, verdict="helped")

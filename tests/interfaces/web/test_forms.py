@@ -11,7 +11,13 @@ import pytest
 from peer.interfaces.operation import find_operation
 from peer.interfaces.parameters import Parameter
 from peer.interfaces.web.forms.fields import list_fields, list_form_operations, make_form_id
-from peer.interfaces.web.forms.wording import omit_options, replace_options, reword_output
+from peer.interfaces.web.forms.wording import (
+    omit_options,
+    replace_options,
+    reword_output,
+    reword_result,
+)
+from peer.interfaces.web.models import FormResult
 from tests.support.peer_cli import PeerCli
 from tests.support.web_client import ORIGIN, ParsedPage, WebClient, make_dashboard_network
 
@@ -129,6 +135,12 @@ def test_output_omits_advice_with_options_and_keeps_quotations() -> None:
     assert pause is not None
     lines = ["clerk is paused", "to continue: peer agent resume --all", "  | run it; add --all"]
     assert reword_output(lines, pause).splitlines() == [lines[0], lines[2]]
+
+
+def test_confirmation_of_any_form_has_no_options() -> None:
+    result = FormResult("/", "denied\nto see it: peer approve --as kay", "peer approve a --deny")
+    assert reword_result(result) == FormResult("/", "denied", "")
+    assert reword_result(FormResult("/", "", "peer approve a")).command == "peer approve a"
 
 
 def test_error_page_gives_back_typed_text_only(kay: WebClient) -> None:

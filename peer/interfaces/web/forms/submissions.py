@@ -22,7 +22,7 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 from peer.bus.mail.attachments import AttachmentSource, format_file_name
 from peer.home.clock import SystemEntropy
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web.forms.wording import ALLOW_SECRET, build_error_page, omit_advice
+from peer.interfaces.web.forms.wording import ALLOW_SECRET, build_error_page, reword_result
 from peer.interfaces.web.models import (
     CommandOutput,
     Form,
@@ -100,7 +100,7 @@ class Submissions:
         return RedirectResponse(f"{next_path}?{query}{'#' * bool(fragment)}{fragment}", status_code)
 
     def _store(self, submission_id: str, result: FormResult) -> None:
-        self._results[submission_id] = result._replace(message=omit_advice(result.message))
+        self._results[submission_id] = reword_result(result)
         if len(self._results) > _MAX_REMEMBERED_FORMS:
             self._results.popitem(last=False)
         if result.output:

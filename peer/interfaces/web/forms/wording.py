@@ -11,7 +11,7 @@ from click import unstyle
 from peer.interfaces.formatting.output import MARGIN
 from peer.interfaces.operation import Operation
 from peer.interfaces.parameters import Parameter
-from peer.interfaces.web.models import Form, Page
+from peer.interfaces.web.models import Form, FormResult, Page
 from soma_protocol.errors import SecretError, SomaError
 
 ALLOW_SECRET = "allow_secret"
@@ -58,7 +58,7 @@ def omit_options(text: str) -> str:
     return "; ".join([first, *(clause for clause in others if not _SYNTAX.search(clause))])
 
 
-def omit_advice(output: str) -> str:
+def _omit_advice(output: str) -> str:
     """Return a command's output without advice in the command line's syntax. Quotations stay."""
     kept: list[str] = []
     for line in output.split("\n"):
@@ -71,9 +71,15 @@ def omit_advice(output: str) -> str:
 def reword_output(lines: Iterable[str], operation: Operation[Any, ..., Any]) -> str:
     """Return an operation's output as one text that speaks of fields."""
     plain = map(unstyle, lines)
-    return omit_advice(
+    return _omit_advice(
         "\n".join(line if MARGIN in line else replace_options(line, operation) for line in plain)
     )
+
+
+def reword_result(result: FormResult) -> FormResult:
+    """Return a confirmation without the advice or equivalent command that needs an option."""
+    command = "" if _OPTION.search(result.command) else result.command
+    return result._replace(message=_omit_advice(result.message), command=command)
 
 
 def replace_placeholders(text: str, parameters: Sequence[Parameter]) -> str:
