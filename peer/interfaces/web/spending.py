@@ -108,9 +108,13 @@ def _choose_period(choice: str, query: Mapping[str, str], today: date) -> _Perio
             phrase = f"in {end_of_last_month:%B %Y}"
             return _Period(end_of_last_month.replace(day=1), end_of_last_month, phrase)
         case "dates":
-            first, last = (_parse_day(query, name, today) for name in ("from", "to"))
+            first, last = _parse_day(query, "from", today), _parse_day(query, "to", today)
             if last < first:
                 raise FieldError("to", "the last day is before the first", "choose a later one")
+            if first > today or last < _FIRST_DAY:
+                remedy = f"choose days from {_FIRST_DAY.year} up to today"
+                raise FieldError("from", "this period has no records", remedy)
+            first, last = max(first, _FIRST_DAY), min(last, today)
             phrase = f"from {_format_day(first)} {first.year} to {_format_day(last)} {last.year}"
             return _Period(first, last, phrase)
     raise FieldError("period", "the address names an unknown period", "choose one from the list")
@@ -118,13 +122,9 @@ def _choose_period(choice: str, query: Mapping[str, str], today: date) -> _Perio
 
 def _parse_day(query: Mapping[str, str], field: str, today: date) -> date:
     try:
-        day = date.fromisoformat(query.get(field, ""))
+        return date.fromisoformat(query.get(field, ""))
     except ValueError as error:
         raise FieldError(field, "this is not a date", f"enter one such as {today}") from error
-    if not _FIRST_DAY <= day <= today:
-        remedy = f"choose one from {_FIRST_DAY.year} up to today"
-        raise FieldError(field, "this day has no records", remedy)
-    return day
 
 
 def _collect_period(peer: Peer, period: _Period) -> list[MemberUsage]:

@@ -369,8 +369,9 @@ def list_calls(owner: HomeOwner, journal_id: int = 1) -> list[StoredCall]:
     return _get_home(owner)[CallStore].list_in_journal(journal_id)
 
 
-def add_run(owner: HomeOwner, at_ms: int, usage: RunUsage) -> None:
+def add_run(owner: HomeOwner, at_ms: int, usage: RunUsage, project: str = "") -> None:
     """Store a run that belongs to no turn or task."""
     home = _get_home(owner)
     with home.db.atomic():
-        home[UsageStore].update_run(home[UsageStore].add_run("api", "small", at_ms), None, usage)
+        run_id = home[UsageStore].add_run("api", "small", at_ms, project=project)
+        home[UsageStore].update_run(run_id, None, usage)
