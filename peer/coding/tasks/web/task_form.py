@@ -210,8 +210,11 @@ def _read_task(peer: LocalPeer, form: UploadForm) -> NewTask:
     if repo:
         if not os.path.isabs(repo):
             raise FieldError("repo", "the path is relative", "enter the repository's full path")
-        with blame_field("repo"):
+        try:
             UserRepository(repo)
+        except UsageError as error:
+            problem = f"no task can run in this repository: {error.problem}"
+            raise FieldError("repo", problem, error.remedy) from error
     target = _parse_target(form.get("target", ""))
     options = TaskOptions(
         kind=cast("TaskKind", kind),
