@@ -65,8 +65,7 @@ def revoke_unused(peer: Peer, form: Form, id: str) -> FormResult:
     approval = next((each for each in _list_unused(peer.local)[0] if each.id == id), None)
     if approval is None:
         raise NotFoundError("this approval was already used or revoked, or has expired")
-    if approval.state == "approved":
-        decide(peer.local, approval, approve=False)
+    decide(peer.local, approval, approve=False)
     message = f"The approval is revoked. {approval.agent} has to ask again."
     if approval.sender != peer.name:
         message = f"The approval holds until {approval.sender} receives your revocation."

@@ -56,7 +56,9 @@ def _compare(old: Any, new: Any) -> str:
 
 def _list_quantities(value: Any) -> list[_Quantity]:
     return [
-        _Quantity(match[0], bool(match["sign"] or match["inner_sign"]), match.group(2, 4))
+        _Quantity(
+            match[0], bool(match["sign"] or match["inner_sign"]), (match["currency"], match["unit"])
+        )
         for element in (value if isinstance(value, list) else [value])
         for match in _QUANTITY.finditer(format_value(element))
     ]

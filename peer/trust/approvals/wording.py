@@ -109,7 +109,7 @@ def find_path_index(target: str, name: str) -> int | None:
 def label_field(target: str, name: str) -> str:
     """Return a field's name for a person. An agent's name with a space differs by its quotes."""
     index = find_path_index(target, name)
-    return escape_name(name) if index is None else f"part {index} of the address"
+    return escape_name(name) if index is None else f"part {index} of the URL"
 
 
 def split_path(target: str) -> list[str]:

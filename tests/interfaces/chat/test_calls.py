@@ -281,7 +281,7 @@ def test_correction_that_the_host_refuses_is_reported_at_night_and_kept(open_des
     desk.reader.settings = load_settings(desk.reader.folder, {})
     desk.press(corrected, "Approve")
     assert (len(desk.sync()), desk.bodies) == (1, [])
-    desk.press(desk.type("/approve"), "Edit", "part 1 of the address")
+    desk.press(desk.type("/approve"), "Edit", "part 1 of the URL")
     desk.press(desk.type("refunds"), "Approve")
     desk.sync()
     assert desk.bodies == [REFUND | {"amount": 7}]

@@ -47,9 +47,9 @@ def test_no_value_imitates_or_displaces_another_field(fields: dict[str, Any], li
 
 
 def test_only_a_segment_of_a_path_is_labelled_as_one() -> None:
-    assert label_field("POST /orders/7", "path.2") == "part 2 of the address"
+    assert label_field("POST /orders/7", "path.2") == "part 2 of the URL"
     assert label_field("draw", "path.2") == "path.2"
-    assert label_field("POST /orders/7", "part 2 of the address") == '"part 2 of the address"'
+    assert label_field("POST /orders/7", "part 2 of the URL") == '"part 2 of the URL"'
 
 
 @pytest.mark.parametrize(
