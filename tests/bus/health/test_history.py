@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.bus.health.history import SLOT_COUNT, SLOT_MS, LivenessHistory
 from peer.home.storage import state_keys
+from tests.support import homes
 from tests.support.network import Network
 
 
@@ -49,9 +50,9 @@ def test_peer_that_died_while_the_observer_slept_is_not_recorded_as_alive() -> N
 
 def test_record_does_not_grow_and_survives_a_clock_that_is_set_back() -> None:
     network = start_network()
-    state = network.peers["ada"].home.state
-    size = len(state.get(state_keys.LIVENESS_HISTORY) or "")
+    ada = network.peers["ada"]
+    size = len(homes.get_value(ada, state_keys.LIVENESS_HISTORY))
     run(network, 3, "core", "ada")
-    assert len(state.get(state_keys.LIVENESS_HISTORY) or "") == size
+    assert len(homes.get_value(ada, state_keys.LIVENESS_HISTORY)) == size
     network.clock.shift_wall_clock(-SLOT_MS)
     assert read_states(network, 6) == ["unknown"] * 2 + ["alive"] * 4

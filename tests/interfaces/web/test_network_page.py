@@ -71,7 +71,7 @@ def test_another_machine_sees_the_link_and_each_kind_of_absence(studio: Studio) 
     assert "/messages/new?to=maria" not in page
     assert "applicant is waiting to be admitted" in load_page(studio)
     studio.run(4, without="maria laptop")
-    assert "printworks → studio: bridge: not responding" in (
+    assert "printworks → studio: bridge: unreachable" in (
         ParsedPage(load_page(studio, "server")).text
     )
 

@@ -18,7 +18,7 @@ from peer.home.text import Row
 from peer.interfaces.views.members import Member, list_members
 from peer.interfaces.web import filters
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import Party, build_classifier
+from peer.trust.policy import build_classifier
 from soma_protocol.failure_detector import classify_liveness
 from soma_protocol.governance.documents import STEWARD_ROLE
 from soma_protocol.relay import linked_clusters
@@ -101,17 +101,21 @@ def list_entries(peer: LocalPeer, unconfirmed: Collection[str], *, is_stale: boo
         host = member.machine
         if clusters and not host:
             host = next((key.host for key in keys if key.host and key.state == "active"), "")
-        party = classifier.get_relation(name)
-        kind = "teammate" if party is Party.TEAMMATE else "machine"
+        kind = "machine"
         if member.kind == "agent":
             kind = "agent"
         elif STEWARD_ROLE in roles:
             kind = "steward"
         elif clusters:
             kind = "bridge"
-        elif party is Party.GUEST and not (listed and listed.squads):
-            kind = "guest"
+        elif classifier.is_guest(name):
+            # A guest's own dashboard trusts no machine, but does not call its hosts guests.
+            kind = "machine" if listed and listed.memberships else "guest"
+        elif classifier.is_other_users_machine(name):
+            kind = "teammate"
         state = _choose_state(peer, member, is_stale=is_stale, is_awaited=name in unconfirmed)
+        if clusters and host in members and _is_lost_with(member, members[host]) and not is_stale:
+            state = "unreachable"
         group = host if host in members and state not in _FORMER_STATES else name
         entries[name] = Entry(member, kind, group, state, clusters, name in unconfirmed)
     failed = {entry.group for entry in entries.values() if entry.tone == "bad"}
@@ -126,6 +130,13 @@ def list_entries(peer: LocalPeer, unconfirmed: Collection[str], *, is_stale: boo
         )
 
     return sorted(entries.values(), key=rank)
+
+
+def _is_lost_with(bridge: Member, machine: Member) -> bool:
+    """Return whether a bridge's machine is silent, and the bridge for at least half as long."""
+    if bridge.left or bridge.state == "revoked" or not filters.is_silent(machine):
+        return False
+    return bridge.last_seen_s is None or 2 * bridge.last_seen_s > (machine.last_seen_s or 0)
 
 
 def _choose_state(peer: LocalPeer, member: Member, *, is_stale: bool, is_awaited: bool) -> str:
@@ -159,13 +170,21 @@ def _describe_activity(peer: LocalPeer, member: Member) -> str:
 
 def list_past_states(history: LivenessHistory, entry: Entry, entries: Sequence[Entry]) -> list[str]:
     """Return a row's state in each slot of the history, by the rules for its present state."""
-    own = history.list_states(entry.name)
-    if entry.member.machine:  # An idle agent announces a long interval, so its machine fails first.
-        pairs = zip(own, history.list_states(entry.member.machine), strict=True)
-        return [machine if machine == "dead" else state for state, machine in pairs]
-    agents = [history.list_states(each.name) for each in entries if each.group == entry.name]
-    if entry.kind != "steward" or entry.member.is_local:
-        return own
-    # Only its agents show whether another steward's machine runs.
+    if entry.group != entry.name:  # It may announce a long interval, so its machine fails first.
+        machine = next(each for each in entries if each.name == entry.group)
+        hosting_states = _list_machine_states(history, machine, entries)
+        pairs = zip(history.list_states(entry.name), hosting_states, strict=True)
+        return ["dead" if hosting == "dead" else state for state, hosting in pairs]
+    return _list_machine_states(history, entry, entries)
+
+
+def _list_machine_states(
+    history: LivenessHistory, machine: Entry, entries: Sequence[Entry]
+) -> list[str]:
+    names = [machine.name]
+    if machine.kind == "steward" and not machine.member.is_local:
+        # Only its agents show whether another steward's machine runs.
+        names += [each.name for each in entries if each.member.machine == machine.name]
     best_first = ("alive", "halted", "late", "dead", "unknown")
-    return [min(states, key=best_first.index) for states in zip(*agents, strict=True)]
+    slots = zip(*map(history.list_states, names), strict=True)
+    return [min(states, key=best_first.index) for states in slots]
