@@ -224,8 +224,8 @@ def test_large_cluster_lists_its_dead_peers_first_and_the_others_on_request(
         for index in range(300)
     ]
 
-    def build_large_status(peer: LocalPeer) -> Status:
-        return replace(build_status(peer), neighbours=tuple(neighbours))
+    def build_large_status(peer: LocalPeer, *, summarize: bool) -> Status:
+        return replace(build_status(peer, summarize=summarize), neighbours=tuple(neighbours))
 
     monkeypatch.setattr(network_members, "list_members", lambda peer: neighbours)
     monkeypatch.setattr(team, "build_status", build_large_status)

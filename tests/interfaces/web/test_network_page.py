@@ -50,7 +50,7 @@ def test_others_are_unknown_while_this_machine_does_not_look(studio: Studio) -> 
         assert 'class="remedy"' not in page
 
 
-@pytest.mark.costly
+@pytest.mark.slow
 def test_another_machine_sees_the_link_and_each_kind_of_absence(studio: Studio) -> None:
     laptop = studio.laptop
     studio.machines["maria"]("member", "leave")
