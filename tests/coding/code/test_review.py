@@ -91,7 +91,7 @@ def test_task_form_submits_to_a_peer_or_a_squad(shop: RepositoryPeer, web: WebCl
     shop.cli("tick", "--all")
     page = web.get("/requests")
     for target, expected in (("peer:scout", ("scout", "")), ("squad:dev", ("", "dev"))):
-        assert f'<option value="{target}">' in page
+        assert f'<option value="{target}" ' in page
         web.post("/do", form=target, text="echo hello", target=target)
         with web.site.open_peer() as peer:
             task = homes.get_task(shop.peer, list_tasks(peer.local)[0].id)

@@ -67,3 +67,31 @@ def test_live_update_keeps_the_review(
         assert browser.count(".acceptance :checked") == 0
         assert comment.get_attribute("value") == "just a very nice spot?"
         assert browser.console_messages == []
+
+
+def test_large_change_is_read_in_parts_that_belong_to_one_version(shop: RepositoryPeer) -> None:
+    """WEB-4."""
+    task = shop.add_task(check="true")
+    shop.run_until_idle("seq 4000 > numbers.txt; echo small > small.txt; seq 9000 >&2; echo ok")
+    with open_dashboard(shop.cli, "core") as browser:
+        browser.visit("/merge")
+        browser.check_layout("merge-large")
+        browser.visit(f"/tasks/{task.id}")
+        assert browser.read(".file h3") == "small.txt"
+        assert "covers all of them" in browser.read("#decision")
+        browser.check_layout("review-large")
+        lines: list[str] = []
+        while True:
+            lines += browser.read(".file:last-child .diff").split()
+            if not browser.count("#pager-diff [rel=next]"):
+                break
+            browser.driver.get(browser.find("#pager-diff [rel=next]").get_attribute("href"))
+        assert [int(line) for line in lines if line[0] == "+" and "," not in line] == [
+            *range(1, 4001)
+        ]
+
+        shop.command(task, "reject", "Count further.")
+        shop.run_until_idle("seq 4001 > numbers.txt; echo ok")
+        browser.driver.get(browser.find("#pager-diff [rel=prev]").get_attribute("href"))
+        assert "updated while you read it" in browser.read("#changes")
+        assert browser.read(".file h3") == "small.txt"

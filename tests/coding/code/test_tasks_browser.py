@@ -5,8 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from selenium.webdriver.support.select import Select
 
 from peer.coding.tasks.storage.rows import Task
+from peer.coding.tasks.task_paths import FILES
 from peer.home.config.settings_editor import update_settings
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
 from tests.support.homes import tasks as homes
@@ -107,3 +109,37 @@ def test_dashboard_task_view_updates_live_until_the_task_is_done(tmp_path: Path)
         browser.wait_until(lambda: "peer do" in browser.text)
         browser.wait_until(lambda: browser.count("#task [data-phase=done]"))
         assert browser.console_messages == []
+
+
+def test_task_form_offers_working_choices_and_submits_a_method_with_a_file(tmp_path: Path) -> None:
+    cli = make_network(tmp_path)
+    cli("config", "set", "engines.stub", "true", "--as", "core")
+    cli("tick", "--all")
+    (tmp_path / "prices.csv").write_text("tea,3\n")
+    with open_dashboard(cli, "core") as browser:
+        browser.visit("/requests")
+        browser.find("#do").send_keys("Compare the prices.")
+        browser.find("#task-options summary").send_keys("\n")
+        target, method, engine = (
+            Select(browser.find(f"[name={name}]")) for name in ("target", "method", "engine")
+        )
+        assert not {"shell", "aggregate"} & {option.text for option in method.options}
+        method.select_by_visible_text("echo")
+        assert not browser.find("[name=repo]").is_displayed()
+        method.select_by_visible_text("research")
+        engine.select_by_visible_text("stub")
+        target.select_by_value("peer:scout")  # It has no engine.
+        assert browser.count("#task-form select:invalid") == 2
+        target.select_by_value("")
+        browser.find("[name=files]").send_keys(str(tmp_path / "prices.csv"))
+        browser.find("[name=repo]").send_keys(str(tmp_path / "missing"))
+        browser.press("Submit", ".field-error")
+        assert browser.count("[name=repo][aria-invalid=true]")
+        browser.check_layout("task-form")
+        browser.find("[name=repo]").clear()
+        browser.press("Submit", "#facts")
+        assert "research" in browser.read("#facts")
+    [task] = cli("task", "list", "--as", "core", "--all", "--json").json
+    details = cli("task", "show", task["id"], "--as", "core", "--json").json
+    assert (task["text"], details["options"]["engine"]) == ("Compare the prices.", "stub")
+    assert Path(details["folder"], FILES, "prices.csv").read_text() == "tea,3\n"

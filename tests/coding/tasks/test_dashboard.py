@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
 
 from peer.coding.tasks.storage.options import TaskOptions
+from peer.coding.tasks.task_paths import LOG
 from peer.interfaces.api.peer import Peer
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
@@ -59,7 +61,7 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     kay.post(f"/tasks/{later}/cancel", form="f")
     assert "echo" in kay.get("/requests?view=finished")
     assert "$0.00 today" in kay.get("/spending")
-    page = kay.post("/do", 400, form="g", text="an agent would have to do this")
+    page = kay.post("/do", 403, form="g", text="an agent would have to do this")
     assert ('data-field="target"' in page, "no engine is available" in page) == (True, True)
 
 
@@ -75,3 +77,16 @@ def test_spending_total_counts_a_task_with_several_labels_once(
         homes.set_run_usage(peer.home, run_id, tokens=1_111, micro_usd=1)
     page = kay.get("/spending?by=label")
     assert ("1,111 tokens on all peers" in page, page.count('"num">1,111<')) == (True, 3)
+
+
+@pytest.mark.costly
+def test_long_log_opens_at_its_end_and_has_a_way_to_its_start(cli: PeerCli, kay: WebClient) -> None:
+    task = cli("do", "--as", "kay", "--every", "0 7 1 1 *", "--json", "echo hello").json
+    folder = Path(cli("task", "show", task["id"], "--as", "kay", "--json").json["folder"])
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / LOG).write_text("".join(f'"line {number}."\n' for number in range(20_000)))
+    page = kay.get(f"/tasks/{task['id']}")
+    assert ("line 19999." in page, 'rel="prev"' in page, len(page) < 150_000) == (True, True, True)
+    assert "line 0." in kay.get(f"/tasks/{task['id']}?log=1")
+    for body in (page, kay.get("/requests")):  # Both name the time of its start.
+        assert not re.search(r"\d\d:\d\d UTC", body)

@@ -14,7 +14,7 @@ from peer.coding.tasks.submission.plan_file import read_plan
 from peer.coding.tasks.submission.prepare import prepare_tasks
 from peer.coding.tasks.submission.request import NewTask
 from peer.coding.tasks.submission.submit import SubmittedTasks, submit_tasks
-from peer.coding.tasks.web.tasks import list_targets
+from peer.coding.tasks.web.task_form import describe_task_form
 from peer.home.config import settings
 from peer.interfaces.api.peer import Peer
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -242,7 +242,7 @@ def test_output_for_own_machines_avoids_the_term(laptop: PeerCli) -> None:
     )
     results += [laptop(*command.split()) for command in commands]
     with closing(Peer.open(home=str(laptop.home))) as peer:
-        labels = [label for _, label in list_targets(peer, peer.peers())]
+        labels = [label for _, label, _ in describe_task_form(peer.local)["targets"]]
     assert labels == ["Your machines", "This machine", "server"]
     for result in results:
         assert "squad" not in (result.stdout + result.stderr).lower(), result

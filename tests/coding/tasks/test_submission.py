@@ -19,8 +19,9 @@ from peer.coding.tasks.storage.options import TaskOptions
 from peer.coding.tasks.submission import prepare
 from peer.coding.tasks.submission.request import NewTask
 from peer.coding.tasks.tools.task_tools import AttemptTools
-from peer.coding.tasks.web.tasks import submit_task
+from peer.coding.tasks.web.task_form import submit_task
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.web.models import UploadForm
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
@@ -75,7 +76,8 @@ def use_api(api: Peer, text: str, on: str = "", engine: str = "") -> str:
 
 
 def use_dashboard(api: Peer, text: str, on: str = "", engine: str = "") -> str:
-    return submit_task(api, {"text": text, "target": f"peer:{on}", "engine": engine}).message
+    form = UploadForm(text=text, target=on and f"peer:{on}", engine=engine)
+    return submit_task(api, form).message
 
 
 def use_session_tool(api: Peer, text: str, on: str = "", engine: str = "") -> str:

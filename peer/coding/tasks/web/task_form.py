@@ -54,6 +54,7 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, SecretError, S
 
 # These need other tasks as inputs, or a terminal in which to accept the result.
 _UNOFFERED_METHODS = (*LOCAL_ONLY_METHODS, PLAN)
+_REFUSALS = (UsageError, NotFoundError, HumanNeededError)
 _AGENT_FIELDS = ("engine", "model", "repo", "attach")
 
 
@@ -162,7 +163,7 @@ def _find_refusal(peer: LocalPeer, target: TaskOptions) -> SomaError | None:
     """Return the error with which even the simplest task for another machine is refused."""
     try:
         validate_remote_task(peer, "", "noop", target, USER_ORIGIN)
-    except (UsageError, NotFoundError, HumanNeededError) as error:
+    except _REFUSALS as error:
         return error
     return None
 
@@ -171,7 +172,7 @@ def submit_task(peer: Peer, form: UploadForm) -> FormResult:
     """Submit a task, like `peer do`, with the form's id as the idempotency key.
 
     Raises:
-        FieldError: A field is invalid, or names a choice that is not available.
+        SomaError: The task is refused. The error names the field that is its cause, if one is.
     """
     local = peer.local
     request = _read_task(local, form)
@@ -184,11 +185,16 @@ def submit_task(peer: Peer, form: UploadForm) -> FormResult:
         [task], _ = submit_request(local, prepared, warnings.append)
     except SecretError:
         raise
-    except UsageError, NotFoundError, HumanNeededError:
-        _require_offered(local, form.get("target", ""), request)
-        raise
-    notes = omit_options("; ".join(["The task was added", *"\n".join(warnings).splitlines()]))
-    return FormResult(f"/tasks/{task.id}", f"{notes}.", "peer do TEXT", has_problem=bool(warnings))
+    except _REFUSALS as error:
+        if (cause := _find_unoffered(local, form.get("target", ""), request)) is None:
+            raise
+        kind = next(kind for kind in _REFUSALS if isinstance(error, kind))
+        refusal = kind(cause.problem, cause.remedy)
+        refusal.field = cause.field
+        raise refusal from error
+    notes = [omit_options(line) for warning in warnings for line in warning.splitlines()]
+    message = "; ".join(["The task was added", *notes]) + "."
+    return FormResult(f"/tasks/{task.id}", message, "peer do TEXT", has_problem=bool(notes))
 
 
 def _read_task(peer: LocalPeer, form: UploadForm) -> NewTask:
@@ -242,19 +248,20 @@ def _read_files(
         raise
 
 
-def _require_offered(peer: LocalPeer, value: str, task: NewTask) -> None:
-    """Raise `FieldError` for the first choice of a task that the form does not offer now."""
+def _find_unoffered(peer: LocalPeer, value: str, task: NewTask) -> FieldError | None:
+    """Return the error for the first choice of a task that the form does not offer now."""
     target = _list_targets(peer).get(value)
     if target is None:
-        raise FieldError("target", "this choice no longer takes your tasks", "choose another")
+        return FieldError("target", "this choice no longer takes your tasks", "choose another")
     offers = [offer for offer in target.offers if task.method in offer.methods]
     if uses_agent(peer, task.method) and not any(offer.engines for offer in target.offers):
         remedy = "choose another machine, or install an engine such as Claude Code or Codex there"
-        raise FieldError("target", "no engine is available there to run an agent", remedy)
+        return FieldError("target", "no engine is available there to run an agent", remedy)
     if not offers:
         remedy = "choose another method or machine"
-        raise FieldError("method", f"the method {task.method[:64]} is not available there", remedy)
+        return FieldError("method", f"the method {task.method[:64]} is not available there", remedy)
     engine = task.options.engine.partition(":")[0]
     if engine and not any(engine in offer.engines for offer in offers):
         remedy = "choose another engine or machine"
-        raise FieldError("engine", f"the engine {engine[:64]} is not available there", remedy)
+        return FieldError("engine", f"the engine {engine[:64]} is not available there", remedy)
+    return None
