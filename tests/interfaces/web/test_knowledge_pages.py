@@ -184,3 +184,19 @@ def test_new_goal_or_value_never_takes_the_id_of_another(tmp_path: Path) -> None
     other = WebClient(cli, "core").log_in()
     assert 'action="/charter' not in other.get("/")
     assert "Change them in the dashboard of kay" in read(other, "/")
+
+
+def test_insight_can_be_limited_only_to_an_own_squad(cli: PeerCli) -> None:
+    cli("squad", "add", "crew", "core")
+    cli("squad", "add", "shop", "scout")
+    cli.tick_all()
+    sent = cli("knowledge", "add", "Tea steeps.", "--squad", "shop", "--as", "scout", "--json")
+    cli.tick_all()
+    web = WebClient(cli, "core").log_in()
+    assert re.findall(r'<option value="(\w+)"', web.get("/knowledge")) == ["crew"]
+    web.post("/run/knowledge/add", text="Tin melts.", squad="crew", next="/knowledge")
+    assert sorted(re.findall(r"for the squad (crew|shop)", read(web, "/knowledge"))) == [
+        "crew",
+        "shop",
+    ]
+    assert "Publish" not in list_buttons(web, sent.json["ids"][0])
