@@ -11,7 +11,7 @@ import pytest
 from peer.home.config.settings import build_settings
 from peer.interfaces.chat.sync import sync_notifications
 from tests.support.agency import SCRIPT, Agency, list_open
-from tests.support.agent_machines import ADD, Machine
+from tests.support.agent_machines import ADD, Machine, create_laptop
 from tests.support.bots.chats import refuse_process
 from tests.support.bots.memory import MemoryPhone
 from tests.support.web_client import WebClient
@@ -208,3 +208,18 @@ def test_several_names_share_one_roster_or_none_is_admitted(agency: Agency) -> N
     assert (one["changed"], two["changed"], one["roster"]) == (True, True, two["roster"])
     assert list_members(agency) == {"one", "two"}
     assert list_open(agency.laptop) == []
+
+
+def test_several_agents_of_another_machine_are_admitted_with_one_command(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.support.peer_cli.is_unit_test_running", lambda: True)
+    laptop = create_laptop(tmp_path, monkeypatch)
+    server = laptop.invite("server", "--mine")
+    names = ("clerk", "books", "buyer")
+    for name in names:
+        server.add_agent(name)
+    laptop("member", "admit", *names)
+    laptop("tick")
+    machines = {row["name"]: row["machine"] for row in laptop("member", "list", "--json").json}
+    assert [machines[name] for name in names] == ["server"] * 3

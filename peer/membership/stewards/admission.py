@@ -178,7 +178,7 @@ def admit_peers(
     changes: dict[str, Member] = {}
     for request in requests:
         members = {member.name: member for member in draft.members} | changes
-        interim = replace(draft, members=tuple(members.values()))
+        interim = replace(draft, members=tuple(members[name] for name in sorted(members)))
         changes |= _plan_admission(signing, catalog, interim, request)
     if not changes:
         signing.restore_missing()
