@@ -38,17 +38,23 @@ TARGETS = (
 
 
 @contextmanager
-def open_shop() -> Iterator[Shop]:
-    """Yield a laptop and a server with one agent, in a temporary directory."""
+def isolate_commands() -> Iterator[tuple[Path, pytest.MonkeyPatch]]:
+    """Yield a temporary directory that replaces the user's home, and the active patches."""
     with TemporaryDirectory() as base, pytest.MonkeyPatch.context() as patch:
         # The commands run in this process, where `create_laptop` has disabled the schedulers.
         patch.setattr("tests.support.peer_cli.is_unit_test_running", lambda: True)
         for name in [name for name in os.environ if name.startswith(("PEER_", "XDG_"))]:
             patch.delenv(name)
         patch.setenv("HOME", base)
-        with closing(Shop(create_laptop(Path(base), patch))) as shop:
-            shop.tick()
-            yield shop
+        yield Path(base), patch
+
+
+@contextmanager
+def open_shop() -> Iterator[Shop]:
+    """Yield a laptop and a server with one agent, in a temporary directory."""
+    with isolate_commands() as (base, patch), closing(Shop(create_laptop(base, patch))) as shop:
+        shop.tick()
+        yield shop
 
 
 def _count_bytes(folder: Path) -> int:

@@ -2,6 +2,8 @@
 
 An agent answers one question an hour. The last two days are real turns. The rest of the year
 consists of copies of their rows, with other ids and earlier times.
+
+The size of the largest page is measured on another network, with ten times the usual data.
 """
 
 from __future__ import annotations
@@ -9,17 +11,24 @@ from __future__ import annotations
 import sqlite3
 import time
 from contextlib import closing
+from operator import attrgetter
 
-from benchmarks.copies import open_shop
+from benchmarks.copies import isolate_commands, open_shop
 from benchmarks.measure import print_verdict
 from soma_protocol import HOUR_MS
+from tests.support.busy_dashboard import create_busy_laptop
 from tests.support.web_client import WebClient
+from tests.support.web_crawl import PAGE_LIMIT_BYTES, crawl_pages
 
 ROUNDS = 9
 REAL_TURNS = 48
 COPIES = 182
 MAX_RATIO = 2
-TARGETS = (f"after a year, a page takes at most {MAX_RATIO} times as long as after two days",)
+FACTOR = 10
+TARGETS = (
+    f"after a year, a page takes at most {MAX_RATIO} times as long as after two days",
+    f"at {FACTOR} times the usual data, no page has more than {PAGE_LIMIT_BYTES:,} bytes",
+)
 _ID = "substr({}, 4) || printf('%03d', :copy)"
 _NUMBER = "{} - 10000 * :copy"
 _TIME = f"{{}} - {REAL_TURNS * HOUR_MS} * :copy"
@@ -61,7 +70,16 @@ def _measure_ms(web: WebClient, path: str, rounds: int) -> float:
     return 1000 * min(times)
 
 
-def run(rounds: int) -> None:
+def _measure_largest_page() -> None:
+    with isolate_commands() as (base, patch):
+        web = WebClient(create_busy_laptop(base, patch, FACTOR)).log_in()
+        page = max(crawl_pages(web, per_form=4), key=attrgetter("size"))
+    bound = f"≤ {PAGE_LIMIT_BYTES:,} bytes"
+    result = f"{page.size:,} ({page.path})"
+    print_verdict("the largest page", bound, result, page.size <= PAGE_LIMIT_BYTES)
+
+
+def _measure_growth(rounds: int) -> None:
     """Measure the CPU time of each page `rounds` times, before and after the history is added."""
     with open_shop() as shop:
         web = WebClient(shop.server, "server").log_in()
@@ -77,6 +95,9 @@ def run(rounds: int) -> None:
             request_path,
             "/agents/clerk",
             "/messages",
+            "/knowledge",
+            "/network",
+            "/spending",
         )
         before = {path: _measure_ms(web, path, rounds) for path in paths}
         for peer in (shop.host, shop.agent):
@@ -85,3 +106,9 @@ def run(rounds: int) -> None:
             late_ms = _measure_ms(web, path, rounds)
             result = f"{late_ms / early_ms:.2f} ({late_ms:.0f} ms)"
             print_verdict(path, f"≤ {MAX_RATIO}", result, late_ms <= MAX_RATIO * early_ms)
+
+
+def run(rounds: int) -> None:
+    """Measure each page's time `rounds` times, and then the size of the largest page."""
+    _measure_growth(rounds)
+    _measure_largest_page()

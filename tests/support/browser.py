@@ -24,6 +24,7 @@ from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.processes import ChildProcess
 from tests.support.servers.ports import reserve_port
+from tests.support.web_crawl import PAGE_LIMIT_BYTES
 
 BROWSER = shutil.which("chromium") or shutil.which("google-chrome")
 DRIVER = shutil.which("chromedriver")
@@ -32,7 +33,6 @@ NEEDS_BROWSER = pytest.mark.skipif(
     not (BROWSER and DRIVER and AXE.exists()) and not os.environ.get("REQUIRE_BROWSER"),
     reason="needs the packages chromium and chromium-driver, and `make axe`",
 )
-PAGE_LIMIT_BYTES = 150_000
 VIEWPORTS = [(1280, "light"), (1280, "dark"), (390, "light"), (390, "dark")]
 # Two runs of axe-core see both widths and both colour schemes.
 _AUDITED_VIEWPORTS = [(390, "dark"), (1280, "light")]
@@ -50,6 +50,23 @@ _AXE_FAULTS = """
       .filter(({impact}) => impact === "serious" || impact === "critical")
       .flatMap(({id, nodes}) => nodes.slice(0, 3).map(
         (node) => `${id}: ${node.html.slice(0, 200)} ${node.failureSummary}`))"""
+# The Tab key stops at only one button of a radio group.
+_WATCH_FOCUS = """
+    const controls = "a[href], button, input:not([type=radio]), select, textarea, summary";
+    window.unreached = new Set([...document.querySelectorAll(controls)]
+      .filter((control) => control.checkVisibility() && !control.disabled));
+    window.unmarked = new Set();
+    addEventListener("focusin", ({target}) => {
+      unreached.delete(target);
+      if (getComputedStyle(target).outlineStyle === "none") unmarked.add(target);
+    });
+    return unreached.size"""
+_FOCUS_FAULTS = """
+    const describe = (fault) => (control) => `${fault}: ${control.outerHTML.slice(0, 200)}`;
+    return [
+      ...[...unreached].filter((control) => control.isConnected).map(describe("not reached")),
+      ...[...unmarked].map(describe("focus not visible")),
+    ]"""
 # A new document has no `submission`. A script that submits the form prevents the default action.
 _WATCH_SUBMISSION = """
     window.submission = null;
@@ -141,6 +158,19 @@ class Browser:
         self.set_viewport(width, colours)
         faults = self.driver.execute_script(_LAYOUT_FAULTS.read_text(), width)
         return [f"at {width} px: {fault}" for fault in faults]
+
+    def list_keyboard_faults(self) -> list[str]:
+        """Tab through the page, and return the controls that are skipped or show no focus."""
+        from selenium.webdriver import ActionChains, Keys
+
+        remaining = self.driver.execute_script(_WATCH_FOCUS)
+        while remaining:
+            # A date field or a scrolling box takes further presses.
+            ActionChains(self.driver).send_keys(Keys.TAB * (remaining + 10)).perform()
+            before, remaining = remaining, self.driver.execute_script("return unreached.size")
+            if remaining == before:
+                break
+        return list(self.driver.execute_script(_FOCUS_FAULTS))
 
     def _list_markup_faults(self) -> Iterator[str]:
         markup = self.driver.execute_script(_MARKUP)
