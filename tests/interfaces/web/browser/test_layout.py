@@ -8,7 +8,7 @@ import pytest
 
 from peer import Peer
 from tests.support.agent_machines import Machine, create_laptop
-from tests.support.browser import NEEDS_BROWSER, open_dashboard
+from tests.support.browser import NEEDS_BROWSER, serve_without_ticks
 from tests.support.busy_dashboard import create_busy_laptop
 from tests.support.web_client import WebClient
 from tests.support.web_crawl import PAGE_LIMIT_BYTES, CrawledPage, crawl_pages
@@ -44,14 +44,14 @@ def test_every_route_of_a_busy_dashboard_is_linked_and_small(pages: list[Crawled
 @pytest.mark.slow
 @NEEDS_BROWSER
 def test_every_page_of_a_busy_dashboard_is_legible_and_works_by_keyboard(
-    laptop: Machine, pages: list[CrawledPage]
+    laptop: Machine, pages: list[CrawledPage], subtests: pytest.Subtests
 ) -> None:
-    with open_dashboard(laptop, "kay") as browser:
+    with serve_without_ticks(laptop, "kay") as browser:
         for number, page in enumerate(pages):
             browser.visit(page.path)
-            browser.check_layout(f"busy-{number}")
-            assert (page.path, browser.list_layout_faults(320)) == (page.path, [])
-            assert (page.path, browser.list_keyboard_faults()) == (page.path, [])
+            with subtests.test(page.path):
+                browser.check_layout(f"busy-{number}")
+                assert browser.list_layout_faults(320) + browser.list_keyboard_faults() == []
         assert browser.console_messages == []
 
 
@@ -65,7 +65,7 @@ def test_menu_shows_every_entry_with_large_counts_and_a_long_name(
         questions = [f"Has order {number} left?" for number in range(120)]
         Peer.from_local(server).send("kay", questions, kind="question")
     laptop("tick")
-    with open_dashboard(laptop, "kay") as browser:
+    with serve_without_ticks(laptop, "kay") as browser:
         browser.visit("/spending")
         assert browser.read("header b") == LONG_CLUSTER
         assert browser.read("#menu [href='/messages'] .attention").startswith("120")

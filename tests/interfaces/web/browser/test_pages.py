@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from selenium.webdriver import ActionChains, Keys
 
 from peer.interfaces.api.peer import Peer
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
@@ -43,7 +44,7 @@ def browser(cli: PeerCli) -> Iterator[Browser]:
 def list_page_paths(browser: Browser) -> list[str]:
     """Return the path of every page, including an insight and a thread found through links."""
     paths = ["/", "/messages", "/messages/new", "/knowledge", "/network", "/spending"]
-    paths += ["/knowledge/graph", "/knowledge?q=file"]
+    paths += ["/requests", "/run", "/knowledge/graph", "/knowledge?q=file"]
     browser.visit("/knowledge")
     paths.append(
         browser.find("#insights .rows a").get_attribute("href").removeprefix(browser.base_url)
@@ -60,3 +61,40 @@ def test_every_dashboard_page_fits_phone_and_desktop_without_console_errors(
         browser.visit(path)
         browser.check_layout(path.strip("/").replace("/", "-")[:20] or "team")
     assert browser.console_messages == []
+
+
+def test_tab_key_reaches_every_control_with_a_visible_focus(browser: Browser) -> None:
+    for path in list_page_paths(browser):
+        browser.visit(path)
+        assert (path, browser.list_keyboard_faults()) == (path, [])
+
+
+def test_first_tab_stop_skips_the_menu(browser: Browser) -> None:
+    browser.visit("/knowledge")
+    ActionChains(browser.driver).send_keys(Keys.TAB, Keys.ENTER, Keys.TAB).perform()
+    assert browser.count("main :focus") == 1
+
+
+@pytest.mark.parametrize(
+    ("change", "fault"),
+    [
+        ("link.style.translate = '400px'", "is off the screen"),
+        ("link.nextElementSibling.style.translate = '-100%'", "is covered by"),
+        (
+            "Object.assign(heading.style, {width: '9px', overflow: 'hidden', textWrap: 'nowrap'})",
+            "is clipped",
+        ),
+        ("link.id = 'main'", "the id main is repeated"),
+        ("link.style.color = '#777'", "color-contrast"),
+    ],
+)
+def test_layout_check_reports_a_planted_fault(browser: Browser, change: str, fault: str) -> None:
+    browser.visit("/messages/new")
+    # A refresh would repair the page.
+    browser.driver.execute_script(
+        "Idiomorph.morph = () => {};"
+        "const [link, heading] = ['#menu a', 'h1'].map((css) => document.querySelector(css));"
+        + change
+    )
+    with pytest.raises(AssertionError, match=fault):
+        browser.check_layout("planted")
