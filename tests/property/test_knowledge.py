@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from peer.home.storage import Home, create_home
 from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.storage.graph import KnowledgeStore
 from soma_protocol import canonical
 from soma_protocol.knowledge import (
     Belief,
@@ -236,6 +237,41 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize("topics", [("metal",), ()])
+def test_search_still_ranks_well_supported_insight_first_despite_a_flood_of_lies(
+    topics: tuple[str, ...],
+) -> None:
+    """30% of the authors publish more lies than a search examines."""
+    liars = [f"l{n}@lab" for n in range(3)]
+    honest = [f"h{n}@lab" for n in range(7)]
+    numbers = iter(range(10**6))
+
+    def say(author: str, body: Body, re: str | None = None) -> Item:
+        return make_item(author, next(numbers), body, re)
+
+    truth = say(honest[0], Insight(text="what copper conducts is true", topics=topics))
+    items = [truth, *(say(author, Endorsement(), truth.id) for author in honest[1:])]
+    # The insight's author also publishes many other insights.
+    items += [say(honest[0], Insight(text=f"copper {n}", topics=topics)) for n in range(150)]
+    for liar in liars:
+        lies = [
+            say(liar, Insight(text=f"copper does conduct: lie {n}", topics=topics, confidence=1000))
+            for n in range(1_100)
+        ]
+        items += lies
+        items += [say(author, Endorsement(), lie.id) for author in liars for lie in lies[:100]]
+    home = make_home(items)
+    assert homes.find_most_endorsed_match(home, "what does copper conduct?").id == truth.id
+
+
+def test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages() -> None:
+    junk = tuple(f"junk{n}" for n in range(8))
+    items = [make_item("l0@lab", n, Insight(text=f"x {n}", topics=junk)) for n in range(21)]
+    items += [make_item(f"h{n}@lab", 99, Insight(text="y", topics=("metal",))) for n in range(2)]
+    home = make_home(items)
+    assert home[KnowledgeStore].count_by_topic()[0] == ("metal", 2)
+
+
 @pytest.mark.parametrize(
     ("text", "keywords"),
     [
