@@ -140,7 +140,7 @@ def test_decision_and_revocations_wait_visibly_for_another_machine(
     sync()
     web = WebClient(laptop).log_in()
     terms = {"allow-0": "exact", "allow-1": "any"}
-    web.post(f"/approvals/{id}/approve", always="yes", **terms)
+    web.post(f"/approvals/{id}/approve", 303, always="yes", **terms)
     assert "waiting for server" in web.get("/")
     sync()
     assert "waiting for server" not in web.get("/")
