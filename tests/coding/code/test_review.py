@@ -293,3 +293,16 @@ def test_only_the_submitter_is_offered_to_answer_return_or_merge(squad: RemoteSq
         assert ("merge" in list_actions(web.get("/merge"))) == (name == "core")
         assert done.id in web.get("/requests" if name == "core" else "/requests?view=finished")
     assert list_actions(submitter.post(f"/tasks/{asking.id}/answer", form="a", text="B")) == set()
+
+
+def test_merge_page_counts_all_tasks_and_merges_only_those_that_it_shows(
+    shop: RepositoryPeer, web: WebClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """WEB-4."""
+    monkeypatch.setattr(merging, "_TASKS_PER_PAGE", 1)
+    tasks = [shop.add_task(check="true"), shop.add_task("add a logo", check="true")]
+    shop.run_until_idle('case "$1" in *logo*) touch logo;; *) touch menu;; esac; echo done')
+    pages = [web.get("/merge"), web.get("/merge?page=2")]
+    assert "2 tasks to review" in pages[0]
+    named = [[task.id for task in tasks if task.id in find_selection(page)] for page in pages]
+    assert sorted(named) == sorted([task.id] for task in tasks)

@@ -69,6 +69,7 @@ def test_live_update_keeps_the_review(
         assert browser.console_messages == []
 
 
+@pytest.mark.slow
 def test_large_change_is_read_in_parts_that_belong_to_one_version(shop: RepositoryPeer) -> None:
     """WEB-4."""
     task = shop.add_task(check="true")
