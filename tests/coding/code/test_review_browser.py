@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.integration, NEEDS_BROWSER]
 
 
 def test_image_is_shown_before_and_after_the_change(shop: RepositoryPeer) -> None:
-    shutil.copy(Path(__file__).parents[3] / "docs/dashboard.png", shop.repo / "screen.png")
+    shutil.copy(Path(__file__).parents[3] / "docs/network.png", shop.repo / "screen.png")
     run_git(shop.repo, "add", "screen.png")
     run_git(shop.repo, "commit", "-m", "Add a screenshot")
     task = shop.add_task(check="true")
