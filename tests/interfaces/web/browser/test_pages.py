@@ -75,6 +75,7 @@ def test_first_tab_stop_skips_the_menu(browser: Browser) -> None:
     assert browser.count("main :focus") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "fault"),
     [
