@@ -25,7 +25,6 @@ OLD_RUNS = {(1, 23): 1, (2, 0): 2, (2, 23): 4, (3, 0): 8}
 @pytest.fixture(scope="module")
 def cli(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
     network = make_network(tmp_path_factory.mktemp("spending"))
-    network.env["TZ"] = ZONE.key
     now = datetime.now(ZONE)
     runs = [
         (datetime(2025, 11, day, hour, 30, tzinfo=ZONE), dollars, "old")
@@ -41,7 +40,7 @@ def cli(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
 
 @pytest.fixture(scope="module")
 def browser(cli: PeerCli) -> Iterator[Browser]:
-    with open_dashboard(cli, "core") as window:
+    with open_dashboard(PeerCli(cli.base, {**cli.env, "TZ": ZONE.key}), "core") as window:
         yield window
 
 
