@@ -24,9 +24,11 @@ ADD_ENTRIES = """
 SMALLEST_SIDE = """
     const boxes = [...document.querySelectorAll("#menu a")].map((a) => a.getBoundingClientRect());
     return Math.min(...boxes.flatMap(({width, height}) => [width, height]))"""
+# Ten times the usual data takes about five minutes to build.
+TENFOLD = pytest.param(10, marks=[pytest.mark.slow, pytest.mark.timeout(1_800)])
 
 
-@pytest.fixture(scope="module", params=[1, pytest.param(10, marks=pytest.mark.slow)])
+@pytest.fixture(scope="module", params=[1, TENFOLD])
 def laptop(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Machine:
     with pytest.MonkeyPatch.context() as patch:
         return create_busy_laptop(tmp_path_factory.mktemp("busy"), patch, request.param)
