@@ -61,6 +61,14 @@ class FormResult(NamedTuple):
     output: CommandOutput | None = None
 
 
+class ItemLink(NamedTuple):
+    """The heading of an action item, or "", and the path and label of the button that opens it."""
+
+    title: str
+    path: str
+    label: str
+
+
 class PageRequest(NamedTuple):
     """A browser's request for a dashboard page.
 

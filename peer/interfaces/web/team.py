@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import NamedTuple
 
 from peer.agents.status import AgentSummary, list_agent_turns, open_agent_records
 from peer.home.action_item import ActionItem
@@ -25,7 +24,7 @@ from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.changes import describe_changes
 from peer.interfaces.web.charter import describe_charter
 from peer.interfaces.web.messages import list_conversations
-from peer.interfaces.web.models import Page, PageRequest
+from peer.interfaces.web.models import ItemLink, Page, PageRequest
 from peer.interfaces.web.network.members import describe_member
 from peer.interfaces.web.paging import choose_paging
 from peer.interfaces.web.requests import describe_open_requests
@@ -51,14 +50,6 @@ _ITEM_LINKS = {
     "remote_task": ("/requests/{}", "Open"),
     "unserved_request": ("/requests/{}", "Review"),
 }
-
-
-class ItemLink(NamedTuple):
-    """The heading of an action item, or "", and the path and label of the button that opens it."""
-
-    title: str
-    path: str
-    label: str
 
 
 def _describe_team(peer: Peer, status: Status) -> Row:

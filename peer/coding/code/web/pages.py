@@ -8,8 +8,7 @@ from functools import partial
 from peer.coding.code.web import changes, merging, review
 from peer.coding.tasks.web.tasks import name_task
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web.models import Page, Pages
-from peer.interfaces.web.team import ItemLink
+from peer.interfaces.web.models import ItemLink, Page, Pages
 
 
 def _link_merges(peer: Peer, page: Page) -> Page:

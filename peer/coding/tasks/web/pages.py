@@ -16,8 +16,7 @@ from peer.coding.tasks.views.action_kinds import get_task_id
 from peer.coding.tasks.views.results import is_unmerged, list_open_results
 from peer.coding.tasks.web import task_form, tasks
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web.models import Page, Pages
-from peer.interfaces.web.team import ItemLink
+from peer.interfaces.web.models import ItemLink, Page, Pages
 from soma_protocol.errors import NotFoundError, UsageError
 
 

@@ -40,7 +40,6 @@ from peer.home.storage.paths import expand_user_path
 from peer.home.text import Row
 from peer.home.validation import blame_field, validate_text
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web.forms.wording import omit_options
 from peer.interfaces.web.models import (
     FieldError,
     FormResult,
@@ -192,9 +191,8 @@ def submit_task(peer: Peer, form: UploadForm) -> FormResult:
         refusal = kind(cause.problem, cause.remedy)
         refusal.field = cause.field
         raise refusal from error
-    notes = [omit_options(line) for warning in warnings for line in warning.splitlines()]
-    message = "; ".join(["The task was added", *notes]) + "."
-    return FormResult(f"/tasks/{task.id}", message, "peer do TEXT", has_problem=bool(notes))
+    message = "\n".join(["The task was added.", *warnings])
+    return FormResult(f"/tasks/{task.id}", message, "peer do TEXT", has_problem=bool(warnings))
 
 
 def _read_task(peer: LocalPeer, form: UploadForm) -> NewTask:
