@@ -16,7 +16,7 @@ from operator import attrgetter
 from benchmarks.copies import isolate_commands, open_shop
 from benchmarks.measure import print_verdict
 from soma_protocol import HOUR_MS
-from tests.support.busy_dashboard import create_busy_laptop
+from tests.support.busy_dashboard import BUSY_PATHS, create_busy_laptop
 from tests.support.web_client import WebClient
 from tests.support.web_crawl import PAGE_LIMIT_BYTES, crawl_pages
 
@@ -73,7 +73,7 @@ def _measure_ms(web: WebClient, path: str, rounds: int) -> float:
 def _measure_largest_page() -> None:
     with isolate_commands() as (base, patch):
         web = WebClient(create_busy_laptop(base, patch, FACTOR)).log_in()
-        page = max(crawl_pages(web, per_form=4), key=attrgetter("size"))
+        page = max(crawl_pages(web, per_form=4, starts=BUSY_PATHS), key=attrgetter("size"))
     bound = f"≤ {PAGE_LIMIT_BYTES:,} bytes"
     result = f"{page.size:,} ({page.path})"
     print_verdict("the largest page", bound, result, page.size <= PAGE_LIMIT_BYTES)

@@ -30,6 +30,8 @@ from tests.support.agent_machines import Machine, create_laptop
 from tests.support.turns import AcceptingService
 
 _ROLES = ("clerk", "books", "support-and-returns", "scout", "warehouse")
+# The first links to agents may lead only to the short pages of other machines' agents.
+BUSY_PATHS = ("/agents/clerk",)
 _SUBJECTS = ("kettle", "lamp", "invoice", "parcel", "refund", "supplier", "stock", "voucher")
 _PARAGRAPH = (
     " The customer wrote twice & says that the <box> was open on arrival, so check the carrier's"

@@ -9,7 +9,7 @@ import pytest
 from peer import Peer
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.browser import NEEDS_BROWSER, serve_without_ticks
-from tests.support.busy_dashboard import create_busy_laptop
+from tests.support.busy_dashboard import BUSY_PATHS, create_busy_laptop
 from tests.support.web_client import WebClient
 from tests.support.web_crawl import PAGE_LIMIT_BYTES, CrawledPage, crawl_pages
 
@@ -36,7 +36,7 @@ def laptop(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFact
 
 @pytest.fixture(scope="module")
 def pages(laptop: Machine) -> list[CrawledPage]:
-    return crawl_pages(WebClient(laptop).log_in(), per_form=1)
+    return crawl_pages(WebClient(laptop).log_in(), per_form=1, starts=BUSY_PATHS)
 
 
 def test_every_route_of_a_busy_dashboard_is_linked_and_small(pages: list[CrawledPage]) -> None:
