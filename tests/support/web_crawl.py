@@ -39,8 +39,11 @@ def crawl_pages(web: WebClient, per_form: int, starts: Iterable[str] = ()) -> li
     while queue:
         address = urlsplit(path := queue.popleft())
         route = next((name for name, each in patterns.items() if each.match(address.path)), "")
-        form = (route, *sorted(name for name, _ in parse_qsl(address.query)))
-        if not route or path in pages or counts[form] >= per_form:
+        query = dict(parse_qsl(address.query))
+        form = (route, *sorted(query))
+        # The lists of a page are paged independently, so their combinations show nothing new.
+        is_combination = sum(value.isdecimal() for value in query.values()) > 1
+        if not route or is_combination or path in pages or counts[form] >= per_form:
             continue
         counts[form] += 1
         html = web.get(path)
