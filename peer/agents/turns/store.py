@@ -32,8 +32,9 @@ _RESTRICTED_MARK = f'"kind":"{LINKED}"'  # In `TurnRecord.causes`, whose texts e
 _IS_OWN_WORK = f"NOT instr(causes, '{_RESTRICTED_MARK}')"
 _SUBADDRESS = r"(?<=.)\+[^@]*(?=@)"  # The "+tag" of RFC 5233.
 _UNFINISHED = "turn_cause.state NOT IN ('handled', 'dropped')"
+# Without each `+`, SQLite reads all causes through the index of their requests.
 OPEN_REQUEST_IDS = (
-    f"SELECT request_id FROM turn_cause WHERE {_UNFINISHED} AND +request_id <> ''"
+    f"SELECT +request_id FROM turn_cause WHERE {_UNFINISHED} AND +request_id <> ''"
     " UNION SELECT request_id FROM routine WHERE request_id <> '' AND next_at > 0"
 )
 
