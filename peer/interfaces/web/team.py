@@ -108,6 +108,7 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
         for (name, size), rows in zip(_PAGE_SIZES.items(), lists, strict=True)
     }
     values = {
+        "request": request,
         "paging": paging,
         "decided": decided,
         "team": team,

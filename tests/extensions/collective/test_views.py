@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -53,6 +54,25 @@ def test_steward_vetoes_a_proposal_of_an_agent_on_the_opening_page(tmp_path: Pat
     assert path not in web.post(path, form=web.find_form_id(page, path), text="Too slow.")
     with web.site.open_peer() as peer:
         assert [vote.state for vote in votes.list_votes(peer.local, everything=True)] == ["vetoed"]
+
+
+@pytest.mark.integration
+def test_opening_page_reaches_every_vote(tmp_path: Path) -> None:
+    laptop = Machine(tmp_path)
+    laptop("init", "share", "--as", "kay", "--no-passphrase", "--every", "never")
+    laptop.add_agent("research")
+    laptop.add_agent("writing")
+    laptop("tick")
+    for number in range(6):
+        laptop("charter", "vote", "propose", f"pace-{number}", "slow", "--as", "research")
+    laptop("tick")
+    web = WebClient(laptop).log_in()
+    first, second = web.get("/"), web.get("/?votes=2")
+    assert "1–5 of 6" in first
+    listed = re.findall(r'<li id="vote-(\w+)"', first + second)
+    assert sorted(listed) == sorted(
+        vote["id"] for vote in laptop("charter", "vote", "list", "--json").json
+    )
 
 
 @pytest.mark.costly

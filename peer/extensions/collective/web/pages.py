@@ -22,7 +22,7 @@ from peer.interfaces.web.models import FormChoices, Page, Pages
 from peer.interfaces.web.paging import choose_paging
 from peer.trust.governance.authorization import get_authorization
 
-MAX_DECIDED_VOTES = 5
+VOTES_PER_PAGE = 5
 CLUSTERS_PER_PAGE = 10
 ORDERS_PER_PAGE = 3
 
@@ -38,18 +38,14 @@ _SCOPED_FORMS = (
 )
 
 
-def _list_votes(peer: Peer) -> list[Row]:
-    proposals = sorted(list_votes(peer.local), key=lambda proposal: proposal.at, reverse=True)
-    return [proposal.to_json() for proposal in proposals]
-
-
 def _add_votes(peer: Peer, page: Page) -> Page:
-    votes = _list_votes(peer)
-    decided = [vote for vote in votes if vote["state"] != "open"]
+    proposals = sorted(list_votes(peer.local), key=lambda each: (each.state == "open", each.at))
+    votes = [proposal.to_json() for proposal in reversed(proposals)]
+    paging = choose_paging(page.values["request"], len(votes), VOTES_PER_PAGE, "votes")
     return page.with_values(
-        team=page.values["team"] | {"votes": votes},
         records=page.values["records"] | {"vote": {vote["id"]: vote for vote in votes}},
-        votes=[vote for vote in votes if vote not in decided[MAX_DECIDED_VOTES:]],
+        votes=paging.select(votes),
+        vote_paging=paging,
     )
 
 
