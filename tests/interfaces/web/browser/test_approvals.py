@@ -9,6 +9,8 @@ import pytest
 
 from peer.agents.connections.clients import send_approved_calls
 from peer.agents.connections.transport import Call, Reply
+from peer.home.clock import SystemClock
+from soma_protocol import DAY_MS
 from tests.support.agent_machines import Machine
 from tests.support.browser import NEEDS_BROWSER, Browser, serve_without_ticks
 from tests.support.held_calls import create_shop, hold_call, hold_calls
@@ -149,3 +151,18 @@ def test_rule_and_unused_approval_are_revoked_in_one_place(shop: Machine, browse
         service = RecordingService()
         send_approved_calls(agent, lambda _: service)
     assert service.bodies == []
+
+
+def test_call_is_no_longer_a_change_of_today_on_the_next_day(
+    shop: Machine, browser: Browser, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop("approve", hold_call(shop, {"amount": 77}))
+    with shop.open("clerk") as agent:
+        send_approved_calls(agent, lambda _: AcceptingService())
+    browser.visit("/")
+    assert "amount: 77" in browser.read("#changes")
+    read_clock = SystemClock.wall_ms
+    with monkeypatch.context() as patch:
+        patch.setattr(SystemClock, "wall_ms", lambda clock: read_clock(clock) + DAY_MS)
+        browser.visit("/")
+        assert "No agent has made a changing call" in browser.read("#changes")

@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-import socket
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
-from threading import Event, Thread
+from threading import Event
 
 import pytest
 
 from peer.home.clock import SystemClock
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.locator import Locator
-from peer.interfaces.web import auth, pages, server
-from peer.interfaces.web.sync import DashboardSync
+from peer.interfaces.web import pages
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
-from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
+from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard, serve_without_ticks
 from tests.support.peer_cli import PeerCli, make_network
 
 pytestmark = [pytest.mark.integration, NEEDS_BROWSER]
@@ -36,25 +33,10 @@ def cli(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
 
 @pytest.fixture(scope="module")
 def browser(cli: PeerCli) -> Iterator[Browser]:
-    """Serve in this process and without ticks, so that a test controls the clock and the data."""
-    folder, identity = Locator(home=str(cli.home), name="core", environment={}).identity()
-    with pytest.MonkeyPatch.context() as patch, socket.create_server(("127.0.0.1", 0)) as listener:
-        patch.setattr(DashboardSync, "poll", lambda *_: "")
-        site = server.Dashboard(folder, identity, f"127.0.0.1:{listener.getsockname()[1]}")
-        with site.open_peer() as peer:
-            token = auth.issue_login_token(peer.home, site.clock, site.entropy)
-        thread = Thread(target=server.serve_dashboard, args=(site, listener))
-        thread.start()
-        try:
-            window = Browser(f"{site.origin}/enter?t={token}")
-            with window.driver as driver:
-                script = {"source": FAST_TIMERS}
-                driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", script)
-                yield window
-        finally:
-            assert site.server is not None
-            site.server.should_exit = True
-            thread.join()
+    with serve_without_ticks(cli, "core") as window:
+        script = {"source": FAST_TIMERS}
+        window.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", script)
+        yield window
 
 
 @pytest.fixture
@@ -136,6 +118,22 @@ def test_time_inside_a_sentence_is_in_the_zone_of_the_page(cli: PeerCli, browser
     assert "visitor" in browser.text
     assert ", 23:" in browser.text
     assert " UTC" not in browser.text
+
+
+def test_message_is_queued_during_an_outage_and_then_delivered(
+    cli: PeerCli, browser: Browser
+) -> None:
+    browser.visit("/messages/new?to=scout")
+    browser.find("#text").send_keys("The drive is off.")
+    unmounted = cli.share.rename(cli.base / "unmounted")
+    try:
+        browser.press("Send", ".message .delivery")
+        assert browser.read(".message .delivery b") == "queued"
+    finally:
+        unmounted.rename(cli.share)
+    cli("tick", "--as", "core")
+    browser.wait_until(lambda: browser.read(".message .delivery b") == "delivered")
+    browser.wait_until(lambda: "queued" not in browser.text)
 
 
 def test_page_says_when_the_server_hangs_or_fails(
