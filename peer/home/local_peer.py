@@ -24,6 +24,7 @@ from peer.home.shared_folder import (
     DeadlineShare,
     call_with_timeout,
     get_extra_time_ms,
+    open_absent_share,
     open_share,
     start_watchdog,
 )
@@ -37,6 +38,7 @@ from soma_registry.encrypted import EncryptedShare
 from soma_registry.interface import Share
 
 if TYPE_CHECKING:
+    from peer.home.action_item import ActionItem
     from peer.home.schedule import Schedule
     from peer.home.storage.mail.blobs import BlobStore
     from peer.home.turn_journal import TurnJournal
@@ -99,6 +101,8 @@ class LocalPeer:
             a message than hang.
         start_warm: `WarmStarter.start` if a daemon has opened this agent, or else None.
         set_stall_hint: Sets the advice that is printed if the watchdog ends the process.
+        share_findings: The action items of an earlier look at the shared folder, which views use
+            instead of looking again, or None. See `without_share`.
     """
 
     identity: Identity
@@ -131,6 +135,7 @@ class LocalPeer:
     call_with_timeout: Callable[[Callable[[], Any]], Any] = operator.call
     start_warm: Callable[[Sequence[str], str, str], bool] | None = None
     set_stall_hint: Callable[[str], None] = _ignore_stall_hint
+    share_findings: Sequence[ActionItem] | None = None
 
     @property
     def schedule(self) -> Schedule:
@@ -166,6 +171,10 @@ class LocalPeer:
         return replace(
             self, raw_share=share, should_continue=lambda: self.clock.monotonic_ms() < deadline_ms
         )
+
+    def without_share(self, findings: Sequence[ActionItem]) -> LocalPeer:
+        """Return a copy that cannot reach the shared folder, for a view that must not wait."""
+        return replace(self, raw_share=open_absent_share(), share_findings=findings)
 
     @property
     def share(self) -> EncryptedShare:

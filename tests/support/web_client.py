@@ -44,6 +44,12 @@ class WebClient:
         assert self.client.get("/enter", params={"t": self.issue_login_token()}).status_code == 200
         return self
 
+    def look_at_share(self) -> WebClient:
+        """Look for an outage and for applicants, as the sync of an open page does."""
+        with self.site.open_peer() as peer:
+            self.site.sync.look(peer)
+        return self
+
     def get(self, path: str, code: int = 200) -> str:
         """Request a page, assert its status code, and return its body."""
         response = self.client.get(path)

@@ -92,6 +92,23 @@ def list_action_items(
     return sorted(items, key=lambda item: (not item.needs_user, item.severity != "critical"))
 
 
+def list_share_findings(peer: LocalPeer) -> list[ActionItem]:
+    """Return the items that need a look at the shared folder, for `LocalPeer.without_share`."""
+    if outage := find_outage(peer):
+        return [outage]
+    items = _list_admissions(peer)
+    if has_agents(peer) and peer.home.problems.list_open("dead_peer"):
+        from peer.agents.status import list_agents
+        from peer.interfaces.views.silence import list_silent_machines
+
+        items += list_silent_machines(peer, list_agents(peer), offline=False)
+    return items
+
+
+def _recall_findings(peer: LocalPeer, kind: str) -> list[ActionItem]:
+    return [item for item in peer.share_findings or () if item.kind == kind]
+
+
 def summarize_action_items(items: Sequence[ActionItem]) -> str:
     """Return a sentence with the number of items that need the user, or else of the others."""
     if count := sum(item.needs_user for item in items):
@@ -243,7 +260,8 @@ def _list_agent_items(peer: LocalPeer, *, offline: bool) -> Iterator[ActionItem]
             from peer.interfaces.views.silence import list_silent_machines
 
             items = list_silent_machines(peer, agents, offline=offline)
-            silent = {item.subject: item for item in items}
+            recalled = _recall_findings(peer, "silent_machine")
+            silent = {item.subject: item for item in (*items, *recalled)}
         yield from silent.values()
         covered = {agent.name for agent in agents if agent.machine in silent}
         for item in list_agent_items(peer, agents):
@@ -262,6 +280,8 @@ def find_outage(peer: LocalPeer) -> ActionItem | None:
     """Return the outage of the shared folder that is recorded or that a quick check finds."""
     if outage := peer.home.problems.get_outage():
         return _convert_problem(peer, outage)
+    if peer.share_findings is not None:
+        return next(iter(_recall_findings(peer, "outage")), None)
     try:
         verify_marker(peer, fail_fast=True)
     except ShareError as error:
@@ -312,6 +332,8 @@ def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
         return [make_action_item(peer, "admission", peer.name, text, remedy)]
     if not auth.is_mailbox or auth.roster is None:
         return []
+    if peer.share_findings is not None:
+        return _recall_findings(peer, "admission")
     from peer.membership.stewards.applicants import list_applicants
 
     scan = partial(list_applicants, peer.share, peer.identity, auth.roster)

@@ -90,7 +90,7 @@ class Dashboard:
         self.entropy = SystemEntropy()
         self.sync = DashboardSync(self.open_peer, self.clock)
         self.server: uvicorn.Server | None = None
-        self.submissions = Submissions(self.open_peer, pages.render_page)
+        self.submissions = Submissions(self.open_peer, self.render_page)
 
     @property
     def origin(self) -> str:
@@ -104,6 +104,14 @@ class Dashboard:
     def open_peer(self) -> Peer:
         """Open a `Peer` for one request. It must be used in the calling thread."""
         return Peer(self.folder, self.identity)
+
+    def detach(self, peer: Peer) -> Peer:
+        """Return an open peer without the shared folder, so that a page cannot wait for it."""
+        return Peer.from_local(peer.local.without_share(self.sync.findings))
+
+    def render_page(self, peer: Peer, builder: PageBuilder, request: PageRequest) -> str:
+        """Return the HTML of a page, which is built from the home alone."""
+        return pages.render_page(self.detach(peer), builder, request)
 
     def log_in(self, token: str) -> str | None:
         """Exchange a login token for a session secret, or return None if it is used or expired."""
@@ -228,6 +236,7 @@ async def _handle_events(dashboard: Dashboard, request: Request) -> Response:
         dashboard.is_shutting_down,
         partial(dashboard.sync.poll, page),
         request.cookies[_COOKIE],
+        lambda: [item.text for item in dashboard.sync.findings],
     )
     return StreamingResponse(changes, media_type="text/event-stream")
 
@@ -251,9 +260,10 @@ async def _handle_page(dashboard: Dashboard, build_page: PageBuilder, request: R
                 dashboard.submissions.outputs,
             )
             try:
-                return HTMLResponse(pages.render_page(peer, build_page, page_request))
+                return HTMLResponse(dashboard.render_page(peer, build_page, page_request))
             except SomaError as error:
-                return HTMLResponse(pages.render_error_page(peer, error), get_status_code(error))
+                html = pages.render_error_page(dashboard.detach(peer), error)
+                return HTMLResponse(html, get_status_code(error))
 
     return await run_in_threadpool(respond)
 
@@ -321,6 +331,7 @@ async def stream_changes(
     should_stop: Callable[[], bool],
     poll_sync: Callable[[], str] = str,
     session: str | None = None,
+    list_findings: Callable[[], list[str]] = list,
 ) -> AsyncIterator[str]:
     """Yield a server-sent event immediately, and then whenever the displayed data may have changed.
 
@@ -333,6 +344,7 @@ async def stream_changes(
         should_stop: Returns True once the stream must end.
         poll_sync: Returns the sync's problem as one line, or "". A change is a `sync` event.
         session: The session cookie with whose logout or expiry the stream ends.
+        list_findings: Returns the sync's findings, which the home does not store.
     """
     paths = []
     for page_set in pages.list_page_sets():
@@ -352,7 +364,8 @@ async def stream_changes(
                 for agent_folder in (*list_agent_folders(folder), *list_copy_folders(folder))
                 for suffix in ("", "-wal")
             ]
-            current = home.db.get_data_version(), list(map(_stat_file, (*paths, *databases)))
+            files = list(map(_stat_file, (*paths, *databases)))
+            current = home.db.get_data_version(), files, list_findings()
             if current != previous:
                 previous = current
                 yield _CHANGED

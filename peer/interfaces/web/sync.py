@@ -2,19 +2,22 @@
 
 Each open event stream calls `DashboardSync.poll`, so the work stops with the last page. At most one
 round runs at a time, in a thread, so that a slow folder delays no page. A round requests a tick.
-A round also lets extensions request the data of the visible pages.
+A round also lets extensions request the data of the visible pages. It alone looks for an
+outage and for applicants, because pages are built without the shared folder.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from threading import Thread
 
 from peer.agents.replication.receive import refresh_copies
+from peer.home.action_item import ActionItem
 from peer.home.clock import Clock
 from peer.home.safe_call import call_safely
 from peer.home.text import one_line
 from peer.interfaces.api.peer import Peer
+from peer.interfaces.views.action_items import list_share_findings
 from peer.interfaces.views.hooks import refresh_views
 from peer.interfaces.web.messages import COMPOSE_PATH
 from peer.interfaces.web.models import PAGES
@@ -33,9 +36,14 @@ _MAX_PROBLEM_CHARS = 300
 
 
 class DashboardSync:
-    """Paces the rounds of one dashboard. Only the server's event loop may call `poll`."""
+    """Paces the rounds of one dashboard. Only the server's event loop may call `poll`.
+
+    Attributes:
+        findings: The action items that the latest look at the shared folder has found.
+    """
 
     def __init__(self, open_peer: Callable[[], Peer], clock: Clock) -> None:
+        self.findings: Sequence[ActionItem] = ()
         self._open_peer = open_peer
         self._clock = clock
         self._thread: Thread | None = None
@@ -60,6 +68,10 @@ class DashboardSync:
             self._thread.start()
         return self._problem
 
+    def look(self, peer: Peer) -> None:
+        """Update the `findings`. This waits for the shared folder."""
+        self.findings = list_share_findings(peer.local)
+
     def _run_round(self) -> None:
         try:
             problem = call_safely(self._sync_peer)
@@ -75,10 +87,14 @@ class DashboardSync:
         """Bring the home up to date, and return the reason if that is impossible."""
         with self._open_peer() as peer:
             refresh_views(peer.local)
+            self.look(peer)
             warning = refresh_copies(peer.local)
             paths, self._visible_pages = self._visible_pages, set()
             if COMPOSE_PATH in paths:
                 fetch_missing_rosters(peer.local)
             for page_set in PAGES.load_all():
                 page_set.sync(peer, paths)
-            return request_tick(peer.local) or warning or ""
+            problem = request_tick(peer.local) or warning or ""
+            if not problem and any(item.kind == "outage" for item in self.findings):
+                self.look(peer)  # The tick has ended it.
+            return problem

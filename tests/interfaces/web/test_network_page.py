@@ -26,7 +26,7 @@ def studio(tmp_path: Path) -> Iterator[Studio]:
 
 
 def load_page(studio: Studio, name: str = "laptop") -> str:
-    return WebClient(studio.machines[name], name).log_in().get("/network")
+    return WebClient(studio.machines[name], name).log_in().look_at_share().get("/network")
 
 
 def read_states(page: str) -> dict[str, str]:
