@@ -85,7 +85,7 @@ def _add_entry(peer: Peer, form: Form, noun: str, texts: Mapping[str, str]) -> F
 
 def _derive_id(noun: str, text: str, texts: Mapping[str, str]) -> str:
     """Return an ID from a text's first words, which no entry with another text has."""
-    if same_ids := [id for id in texts if id and texts[id] == text]:
+    if same_ids := [id for id in texts if texts[id] == text]:
         return same_ids[0]
     words = [word.text for word in split_words(text) if word.text.isascii()]
     stem = "-".join(words[:_ID_WORDS])[:_ID_CHARS].rstrip("-") or noun

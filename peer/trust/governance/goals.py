@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from hashlib import sha256
 from typing import Any
 
 from peer.home.effective_documents import (
@@ -77,9 +78,11 @@ def _is_overridden(rows: list[dict[str, Any]], row: dict[str, Any]) -> bool:
 
 
 def parse_value(line: str) -> tuple[str, str]:
-    """Split a charter's value into its id and its text. The id is "" unless it is `ID: TEXT`."""
+    """Split a value into its id and its text. Unless it is `ID: TEXT`, a hash is its id."""
     match = re.fullmatch(r"([a-z0-9][a-z0-9._/-]*): (.+)", line)
-    return (match[1], match[2]) if match else ("", line)
+    if match is None:
+        return f"value-{sha256(line.encode()).hexdigest()[:8]}", line
+    return match[1], match[2]
 
 
 def list_values(charters: Iterable[Charter]) -> list[dict[str, Any]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from pathlib import Path
 from typing import Any
 
@@ -125,3 +126,14 @@ def test_event_stream_reports_a_turn_of_an_agent_but_not_a_page_view(laptop: Mac
         assert await asyncio.wait_for(waiting, 30)
 
     asyncio.run(listen())
+
+
+@pytest.mark.integration
+def test_value_without_an_id_is_removed_alone(laptop: Machine) -> None:
+    (draft := laptop.base / "charter.toml").write_text('values = ["Be kind.", "Be brief."]\n')
+    laptop("charter", "sign", str(draft))
+    web = WebClient(laptop).log_in()
+    ids = re.findall(r'name="id" value="(value-\w+)"', web.get("/"))
+    assert len(ids) == 2
+    page = web.post("/run/charter/value/retire", id=ids[0], next="/")
+    assert ("Be kind." in page, "Be brief." in page) == (True, False)

@@ -80,7 +80,7 @@ def _list_scope_choices(peer: Peer) -> FormChoices:
 def _list_retirement_choices(peer: Peer, noun: Literal["goal", "value"]) -> FormChoices:
     charters = get_authorization(peer.local).policy.charters
     entries = list_goals(charters) if noun == "goal" else list_values(charters)
-    ids = {each["id"] for each in entries if each["id"]}
+    ids = {each["id"] for each in entries}
     return {"id": sorted(ids), "scope": _list_scopes(peer)} if ids else None
 
 
