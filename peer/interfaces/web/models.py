@@ -52,6 +52,8 @@ class FormResult(NamedTuple):
         command: The equivalent `peer` command, or "" if there is none.
         has_problem: Whether the action is incomplete, or the message has a warning.
         output: The answer to a form of the Commands page.
+        has_failed: Whether the problem is a failure, which no later event makes untrue. Its message
+            stays until the user dismisses it.
     """
 
     next_path: str
@@ -59,6 +61,7 @@ class FormResult(NamedTuple):
     command: str
     has_problem: bool = False
     output: CommandOutput | None = None
+    has_failed: bool = False
 
 
 class ItemLink(NamedTuple):

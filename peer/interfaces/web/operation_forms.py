@@ -30,8 +30,16 @@ from peer.interfaces.web.models import (
 )
 from peer.platform.shell import join_command
 from soma_protocol import limits
-from soma_protocol.errors import NotFoundError, SecretError, SomaError, UsageError
+from soma_protocol.errors import (
+    HumanNeededError,
+    NotFoundError,
+    SecretError,
+    SomaError,
+    TimedOutError,
+    UsageError,
+)
 
+_WAITING_CODES = (TimedOutError.exit_code, HumanNeededError.exit_code)  # Pending, and held.
 _FULL_ID = re.compile(f"[a-z2-7]{{{limits.item_id_chars},}}")
 
 
@@ -47,7 +55,7 @@ def submit_form(peer: Peer, form: Form, path: str) -> FormResult:
         raise NotFoundError("the dashboard has no such form; reload the page")
     arguments = _read_arguments(operation, form)
     try:
-        lines, problems = _run(peer, operation, arguments, form.get("passphrase", ""))
+        lines, problems, has_failed = _run(peer, operation, arguments, form.get("passphrase", ""))
     except SomaError as error:
         error.field = error.field or _find_field(operation, arguments, form, error)
         error.args = (replace_options(str(error), operation),)
@@ -61,7 +69,8 @@ def submit_form(peer: Peer, form: Form, path: str) -> FormResult:
         now_ms = peer.local.clock.wall_ms()
         output = CommandOutput(operation.words, text or "No output.", now_ms, bool(problems))
         return FormResult(f"/run#{path.replace('/', '-')}", "", "", output=output)
-    return FormResult(next_path, text, _format_command(operation, arguments), bool(problems))
+    command = _format_command(operation, arguments)
+    return FormResult(next_path, text, command, bool(problems), has_failed=has_failed)
 
 
 def _read_arguments(operation: Operation[Any, ..., Any], form: Form) -> dict[str, Any]:
@@ -83,16 +92,16 @@ def _read_arguments(operation: Operation[Any, ..., Any], form: Form) -> dict[str
 
 def _run(
     peer: Peer, operation: Operation[Any, ..., Any], arguments: Mapping[str, Any], passphrase: str
-) -> tuple[list[str], list[str]]:
-    """Run an operation, and return the lines and the problems of its result."""
+) -> tuple[list[str], list[str], bool]:
+    """Run an operation, and return its lines, its problems, and whether one is a failure."""
     if operation.signs:
         operation.check_arguments(arguments, "form")  # A subprocess would not name the field.
         words = _list_words(operation, arguments)
-        return stewards.run_as_steward(peer, words, passphrase).splitlines(), []
+        return stewards.run_as_steward(peer, words, passphrase).splitlines(), [], False
     result = operation.run(operation.get_subject(peer), arguments, "form")
     lines, problems = list(result.lines), result.list_problems()
     result.confirm_shown()
-    return lines, problems
+    return lines, problems, bool(result.error and result.error.exit_code not in _WAITING_CODES)
 
 
 def _find_field(

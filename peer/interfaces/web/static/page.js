@@ -58,11 +58,17 @@ export function showNotice(templateId, ...content) {
   find("#notices").append(notice);
 }
 
-// A confirmation describes one moment, so it stays only as long as it takes to read.
+// A confirmation describes one moment, so it stays only as long as it takes to read, and a warning
+// longer. A failure remains true, so it has a button instead, and outlasts later confirmations.
 function confirmBriefly(confirmation) {
-  find("#confirmation").replaceChildren(confirmation);
+  for (const earlier of findAll("#confirmation > :not(:has(.dismiss))")) earlier.remove();
+  find("#confirmation").prepend(confirmation);
+  const button = find(".dismiss", confirmation);
+  if (button) return button.addEventListener("click", () => confirmation.remove());
   confirmation.addEventListener("click", () => getSelection().isCollapsed && confirmation.remove());
-  setTimeout(() => confirmation.remove(), 6_000 + 30 * confirmation.textContent.length);
+  const readingMs = (6_000 + 30 * confirmation.textContent.length) * (confirmation.matches(".has-problem") ? 3 : 1);
+  const expire = () => (document.hidden || confirmation.matches(":focus") ? setTimeout(expire, readingMs) : confirmation.remove());
+  setTimeout(expire, readingMs);
 }
 
 function hasNewVersion(part, page) {

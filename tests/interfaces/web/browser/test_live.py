@@ -24,6 +24,11 @@ const {setInterval: repeat, setTimeout: delay} = window;
 window.setInterval = (action, ms, ...rest) => repeat(action, ms / 20, ...rest);
 window.setTimeout = (action, ms, ...rest) => delay(action, ms / 4, ...rest);
 """
+POST_FORM = """
+const body = new URLSearchParams(arguments[1]);
+const reply = await fetch(arguments[0], {method: "POST", body, headers: {"x-no-redirect": "1"}});
+return reply.headers.get("location");
+"""
 
 
 @pytest.fixture(scope="module")
@@ -184,3 +189,24 @@ def test_open_page_syncs_shows_an_outage_and_logs_out(tmp_path: Path) -> None:
         window.wait_until(lambda: window.driver.current_url.endswith("/logout"))
         window.visit("/messages")
         assert not window.read("nav")
+
+
+def test_failure_stays_until_it_is_dismissed_and_a_warning_goes(
+    cli: PeerCli, browser: Browser
+) -> None:
+    browser.visit("/")
+    fields = {"id": "aaaa, bbbb, cccc, dddd", "next": "/"}
+    browser.visit(browser.driver.execute_script(POST_FORM, "/run/request/cancel", fields))
+    browser.wait_until(lambda: "4 of 4 are not cancelled" in browser.read(".has-problem"))
+    browser.check_layout("failure")
+    question = ask(cli, "Is the drive back?")
+    browser.wait_until(lambda: browser.count(f"#a-{question}"))
+    unmounted = cli.share.rename(cli.base / "unmounted")
+    browser.find(f"#a-{question}").send_keys("no\n")
+    browser.wait_until(lambda: browser.count(".form-result") == 2)
+    unmounted.rename(cli.share)
+    assert "queued" in browser.read(".form-result")
+    browser.wait_until(lambda: browser.count(".form-result") == 1)
+    assert "4 of 4 are not cancelled" in browser.read(".has-problem")
+    browser.find(".form-result button").send_keys("\n")
+    assert not browser.count(".form-result")

@@ -90,6 +90,9 @@ def test_halt_of_everything_names_the_peers_that_have_not_confirmed(browser: Bro
     browser.find(".network-heading summary").send_keys("\n")
     assert browser.read(".network-heading select") == "The whole network\nThe cluster studio"
     browser.press("Sign and halt")
+    confirmation = browser.read(".form-result")
+    assert "is halted" in confirmation
+    assert ("--" in confirmation, "peer network show" in confirmation) == (False, False)
     browser.visit("/network")
     assert "scout, server, support, workshop." in browser.read(".order")
     assert not browser.count(".member details")  # Only the whole halt can be lifted.
