@@ -14,6 +14,7 @@ from peer.agents.replication.send import send_copies
 from peer.bus.mail.attachments import AttachmentSource
 from peer.bus.mail.send import send_items
 from soma_protocol.messages import Control, Note
+from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.peer_cli import PeerCli
 from tests.support.web_client import ORIGIN, ParsedPage, WebClient, make_dashboard_network
@@ -79,7 +80,7 @@ def test_charter_holds_a_message_and_removes_a_forbidden_recipient(cli: PeerCli)
     page = web.post("/run/send", to="scout", text="Hello.", next="/messages/{id}")
     assert list_states(page) == ["held"]
     options = re.findall(r"<option[^>]*>([^<]+)", web.get("/messages/new"))
-    assert options == ["kay", "librarian", "scout"]
+    assert options == ["Choose…", "kay", "librarian", "scout"]
 
 
 def test_conversations_and_a_long_thread_reach_their_first_message(cli: PeerCli) -> None:
@@ -189,3 +190,54 @@ def test_file_of_an_agent_on_another_machine_comes_from_its_copy(laptop: Machine
     server.take_turn("clerk")
     update_copy()
     assert "open this page on server" in web.get(path, 404)
+
+
+def test_expired_and_refused_messages_say_so(cli: PeerCli, monkeypatch: pytest.MonkeyPatch) -> None:
+    web = WebClient(cli).log_in()
+    [late] = cli("send", "scout", "Late.", "--as", "kay", "--json").json["ids"]
+    with Peer.open(home=str(cli.home), name="kay") as kay:
+        homes.make_overdue(kay.local, late)
+        kay.tick()
+        store = type(kay.home.received)
+    page = web.get(f"/messages/{late}")
+    assert list_states(page) == ["expired"]
+    assert "before scout confirmed it; send it again" in page
+    [odd] = cli("send", "core", "Odd.", "--as", "kay", "--json").json["ids"]
+    # A recipient refuses a page only if the stream has forked, and says so in its receipt.
+    monkeypatch.setattr(store, "list_refused_pages", lambda *_: [(1, "STREAM-1")])
+    for name in ("core", "core", "kay"):
+        cli("tick", "--as", name)
+    page = web.get(f"/messages/{odd}")
+    assert list_states(page) == ["failed"]
+    assert "core has refused it under rule STREAM-1" in page
+
+
+def test_squad_is_chosen_from_the_list_and_gets_the_message(cli: PeerCli) -> None:
+    cli("squad", "add", "crew", "core", "scout")
+    cli("tick", "--as", "kay")
+    web = WebClient(cli).log_in()
+    assert '<optgroup label="Squads"><option>crew</option>' in web.get("/messages/new")
+    page = web.post("/run/send", to="crew", text="All hands.", next="/messages/{id}")
+    assert list_states(page) == ["delivered"]
+    inboxes = [cli("inbox", "--as", name, "--json").json for name in ("core", "scout")]
+    assert [row["text"] for inbox in inboxes for row in inbox] == ["All hands."] * 2
+
+
+def test_file_is_attached_to_a_reply_on_the_page_of_a_request(laptop: Machine) -> None:
+    laptop.add_agent("clerk")
+    [id] = laptop("send", "clerk", "Check this.", "--kind", "question", "--json").json["ids"]
+    laptop("tick")
+    laptop.take_turn("clerk")
+    laptop("tick")
+    web, path = WebClient(laptop).log_in(), f"/requests/{id}"
+    assert 'name="files"' in web.get(path)
+    reply = web.client.post(
+        "/agents/clerk/send",
+        data={"re": id, "next": path, "text": "And this."},
+        files={"files": ("a.txt", b"prices")},
+        headers={"origin": ORIGIN},
+    )
+    assert reply.headers["location"].startswith(path)
+    laptop("tick")
+    [link] = set(re.findall(r'href="(/files/[^"]+)"', web.get(path)))
+    assert web.get(link) == "prices"
