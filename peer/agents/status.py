@@ -452,7 +452,10 @@ def _summarize_turn(agent: LocalPeer, turn: TurnRecord) -> TurnSummary:
     entries = agent.home[JournalStore].list_entries(turn.journal_id)
     own_entries = [entry for entry in entries if turn.id in (entry.turn_id, entry.last_turn_id)]
     calls = agent.home[CallStore].list_in_journal(turn.journal_id)
-    decisions = {call.entry_id: {"decision": call.decision} for call in calls if call.decision}
+    details = {
+        call.entry_id: {"call": call.id} | ({"decision": call.decision} if call.decision else {})
+        for call in calls
+    }
     changes = load_changes(turn)
     return TurnSummary(
         id=turn.id,
@@ -468,7 +471,7 @@ def _summarize_turn(agent: LocalPeer, turn: TurnRecord) -> TurnSummary:
         cost=None if turn.cost is None else turn.cost / 1e6,
         first_turn=int(turn.journal_id),  # In a copy, it could be any text.
         is_continuation=bool(turn.is_continuation),
-        actions=list(describe_actions(agent, own_entries, decisions)),
+        actions=list(describe_actions(agent, own_entries, details)),
         files=changes.files,
         file_count=changes.file_count,
         snapshot_error=changes.error,

@@ -28,13 +28,13 @@ from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Connection
 from peer.home.text import Row, one_line
 from peer.trust.approvals.fields import convert_corrections
+from peer.trust.approvals.wording import HEADERS
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 
 Source = Literal["path", "query", "json", "form", "multipart", "text", "header", "upload"]
 BODY = "body"  # The name of a body that has no names of its own.
 PATH_NAME = r"path\.[0-9]+"
-HEADERS = ("Accept", "Content-Type", "Depth", "If-Match", "If-None-Match")  # An agent's own.
 _RESERVED_NAME = rf"{PATH_NAME}|(?i:header\.({'|'.join(HEADERS)}))"
 JSON = "application/json"
 FORM = "application/x-www-form-urlencoded"

@@ -12,11 +12,12 @@ import unicodedata
 from contextlib import suppress
 from urllib.parse import quote, unquote, unquote_plus, urlsplit
 
-from peer.agents.connections.fields import HEADERS, encode_form, get_content_type, load_json
+from peer.agents.connections.fields import encode_form, get_content_type, load_json
 from peer.agents.connections.mail.tools import normalize_mail_arguments
 from peer.agents.connections.transport import READING_METHODS, Call
 from peer.agents.definition.config import Connection
 from peer.platform import exact_json
+from peer.trust.approvals.wording import HEADERS
 from soma_protocol.errors import UsageError
 
 # MOVE and COPY are left out, because their target is in a header that no rule sees.

@@ -16,7 +16,7 @@ from peer.agents.definition.config import Condition, Connection, Rule, dump_rule
 from peer.home.agent_facts import RULE_BINDING
 from peer.home.config.toml_format import format_key, format_toml
 from peer.home.text import format_count, truncate
-from peer.trust.approvals.wording import find_path_index, label_field
+from peer.trust.approvals.wording import label_field
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 
@@ -106,9 +106,7 @@ def describe_rule(rule: str | Rule) -> str:
 
 
 def _describe_field(condition: Condition, rule: Rule) -> str:
-    name = f"`{format_toml(truncate(condition.name, _VALUE_CHARS))[1:-1]}`"
-    if find_path_index(rule.call, condition.name) is not None:
-        name = label_field(rule.call, condition.name)
+    name = label_field(rule.call, truncate(condition.name, _VALUE_CHARS))
     if condition.allows_any_value:
         return f"{name} is anything or left out"
     if condition.equals in ("", ()) and condition.is_optional:
@@ -124,13 +122,19 @@ def _describe_field(condition: Condition, rule: Rule) -> str:
     return f"{phrase} or left out" if condition.is_optional else phrase
 
 
+def _format_literal(value: Any) -> str:
+    """Write a number without quotes. A rule compares its digits, whether or not they are text."""
+    if isinstance(value, tuple):
+        return f"[{', '.join(map(_format_literal, value))}]"
+    is_number = isinstance(value, str) and re.fullmatch(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?", value)
+    return str(value) if is_number else format_toml(value)
+
+
 def describe_condition(condition: Condition) -> str:
     """Return the words after "must be" that say which values a condition allows."""
     phrases = []
     if condition.equals is not None:
-        phrases.append(
-            f"exactly {truncate(format_toml(_dump_literal(condition.equals)), _VALUE_CHARS)}"
-        )
+        phrases.append(f"exactly {truncate(_format_literal(condition.equals), _VALUE_CHARS)}")
     if condition.match:
         phrases.append(f"like {' or '.join(map(format_toml, condition.match))}")
     if condition.is_numeric:

@@ -42,8 +42,8 @@ class JournalAction(TypedRow):
         to: Only for an item: its recipient's name, `all`, or "" if it is erased.
         replies: Only for a question in a briefing: the replies that have been read.
         outcome: Only for a changing call: `done`, `refused`, `unknown`, `held` or `denied`.
-        call: Only in a briefing, for a changing call: its id.
-        mail: Only for such a call that has sent a mail: the id of that mail.
+        call: Only for a changing call: its id.
+        mail: Only in a briefing, for a call that has sent a mail: the id of that mail.
         files: The files that this mail had.
         decision: Only in the log, for a call that a person has decided: "approved by NAME", or
             "denied by NAME".

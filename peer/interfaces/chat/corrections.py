@@ -27,7 +27,7 @@ from peer.trust.approvals.fields import MAX_CORRECTION_BYTES, check_options, for
 from peer.trust.approvals.kinds import REMOTE_KIND, format_id, load_kind
 from peer.trust.approvals.presentation import format_editable, parse_edit
 from peer.trust.approvals.store import Approval, DecisionOptions
-from peer.trust.approvals.wording import label_field
+from peer.trust.approvals.wording import label_field, list_correctable_names
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 _FIELDS_PER_PAGE = MAX_BUTTONS - 2
@@ -40,12 +40,13 @@ _COPIED_PROMPT = re.compile(r"(?:\\?\[deciding [^\n]*\n)+(?:```\n(.*?)\n?```\s*|
 
 def ask_for_field(chat: Chat, approval: Approval, page: int, outcome: Outcome) -> None:
     """Offer a page of an approval's fields as buttons. The path's come last."""
-    names = [*approval.fields]
+    names = list_correctable_names(approval)
     if len(names) == 1:
         ask_for_text(chat, approval, names[0], outcome)
         return
     corrections = approvals.load_corrections(chat, approval)
-    indexes = sorted(range(len(names)), key=lambda index: names[index].startswith("path."))
+    ordered = sorted(names, key=lambda name: name.startswith("path."))
+    indexes = list(map([*approval.fields].index, ordered))
     start = page * _FIELDS_PER_PAGE
     buttons = [
         Button(_label_button(approval, index), encode_step("field", approval, corrections, index))

@@ -25,6 +25,7 @@ from peer.trust.approvals.presentation import (
     parse_edit,
 )
 from peer.trust.approvals.store import Approval, DecisionOptions
+from peer.trust.approvals.wording import list_correctable_names
 from soma_protocol.errors import UsageError
 
 _INSTRUCTIONS = """\
@@ -92,7 +93,8 @@ def _list_headings(approval: Approval) -> dict[str, str]:
     marker = "==="
     while marker in texts:
         marker += "="
-    return {f"{marker} {json.dumps(name)[1:-1]}".rstrip(): name for name in approval.fields}
+    names = list_correctable_names(approval)
+    return {f"{marker} {json.dumps(name)[1:-1]}".rstrip(): name for name in names}
 
 
 def _format_draft(approval: Approval, corrections: Mapping[str, str]) -> str:

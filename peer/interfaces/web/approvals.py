@@ -14,7 +14,6 @@ from collections.abc import Mapping
 from contextlib import nullcontext, suppress
 from typing import NamedTuple
 
-from peer.agents.connections.fields import HEADERS
 from peer.channels.approval_messages import apply_corrections, hash_corrections
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.rule_terms import ANY, EXACT, RuleDraft
@@ -42,8 +41,10 @@ from peer.trust.approvals.slips import find_slips
 from peer.trust.approvals.store import NO_OPTIONS, Approval
 from peer.trust.approvals.wording import (
     find_path_index,
+    format_brief_value,
     label_field,
-    split_path,
+    list_call_fields,
+    list_correctable_names,
     summarize_fields,
 )
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
@@ -84,7 +85,7 @@ def list_form_fields(
 ) -> list[FormField]:
     """Return the fields that can be corrected, the short ones first, with any corrections."""
     slips = find_slips(approval.fields, corrections)
-    headers = [f"header.{name}" for name in HEADERS if split_path(approval.text)]
+    names = list_correctable_names(approval)
     fields = [
         FormField(
             number,
@@ -95,7 +96,7 @@ def list_form_fields(
             slips.get(name, ""),
         )
         for number, (name, value) in enumerate(approval.fields.items())
-        if name not in headers
+        if name in names
     ]
     return sorted(fields, key=lambda field: field.is_text)
 
@@ -108,6 +109,17 @@ def summarize_values(approval: Approval) -> str:
         if find_path_index(approval.text, name) is None and not name.startswith("header.")
     }
     return summarize_fields(fields, _HEADING_CHARS)
+
+
+def is_heading_complete(approval: Approval) -> bool:
+    """Return whether a call's heading states all of its fields, as exactly as their list would."""
+    parts = []
+    for field in list_call_fields(approval):
+        brief = format_brief_value(approval.fields[field.name])
+        if list(field.lines) not in ([brief], [brief.removeprefix('"').removesuffix('"')]):
+            return False
+        parts.append(f"{field.label}: {brief}")
+    return summarize_values(approval) == ", ".join(parts)
 
 
 def find_shown_approval(peer: Peer, id: str) -> Approval:
@@ -202,18 +214,18 @@ def decide_selected(peer: Peer, form: Form) -> FormResult:
     except SomaError as error:
         error.args = (f"nothing was decided: {error}",)
         raise
-    lines, has_problem = [], False
+    lines, has_failed = [], False
     for approval in approvals:
         try:
             decided = decide(peer.local, approval, approve=approve)
         except SomaError as error:
             lines.append(f"The decision on {approval.id} has failed: {error}.")
-            has_problem = True
+            has_failed = True
         else:
             lines += _describe_outcome(approval, decided)
     command = f"peer approve {' '.join(ids)}{'' if approve else ' --deny'}"
     next_path = choose_next_path(form.get("next", ""), "/")
-    return FormResult(next_path, "\n".join(lines), command, has_problem)
+    return FormResult(next_path, "\n".join(lines), command, has_failed, has_failed=has_failed)
 
 
 def _parse_decision(decision: str) -> bool:

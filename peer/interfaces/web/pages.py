@@ -187,6 +187,7 @@ def _load_templates() -> Environment:
         format_id=format_id,
         describe_origin=describe_origin,
         escape_text=escape_text,
+        is_heading_complete=approvals.is_heading_complete,
         is_rule=is_rule,
         list_call_fields=list_call_fields,
         list_form_fields=approvals.list_form_fields,

@@ -22,6 +22,8 @@ from peer.trust.approvals.presentation import (
 )
 from peer.trust.approvals.store import Approval
 
+HEADERS = ("Accept", "Content-Type", "Depth", "If-Match", "If-None-Match")  # An agent's own.
+_FILE_REFERENCE = re.compile(r" \([0-9]+ bytes, sha256:[0-9a-f]+\)")
 _VERBS = {
     "POST": "post to",
     "PUT": "create or replace",
@@ -116,6 +118,16 @@ def split_path(target: str) -> list[str]:
     """Return the encoded segments of a target's path, after an empty one, or none for a tool."""
     match = _HTTP_TARGET.match(target)
     return match[2].split("/") if match else []
+
+
+def list_correctable_names(approval: Approval) -> list[str]:
+    """Return the names of the fields that a user can change: all but files and headers."""
+    return [
+        name
+        for name, value in approval.fields.items()
+        if not (split_path(approval.text) and name.startswith("header.") and name[7:] in HEADERS)
+        and not (name.endswith(".upload") and _FILE_REFERENCE.search(format_value(value)))
+    ]
 
 
 def list_call_fields(approval: Approval) -> list[ShownField]:

@@ -108,8 +108,8 @@ def test_limit_of_a_rule_is_set_apart_from_the_value_of_the_call(laptop: Machine
     laptop("approve", id, "--always", "--max", "amount=10", "--any", "order")
     assert list_calls(laptop) == [("approved", body)]
     [rule] = laptop("approve", "--all", "--json").json
-    assert "`amount` is a number up to 10 " in rule["text"]
-    assert "`amount=10` is exactly 99" in rule["text"]
+    assert "amount is a number up to 10 " in rule["text"]
+    assert '"amount=10" is exactly 99' in rule["text"]
 
 
 @pytest.mark.posix

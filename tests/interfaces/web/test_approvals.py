@@ -56,7 +56,7 @@ def test_rule_needs_an_answer_for_each_field_and_is_stated_before_it_is_saved(
     assert [row["state"] for row in laptop("approve", "--all", "--json").json] == ["open"]
     web.post(f"/approvals/{id}/approve", 303, always="yes", **terms)
     [rule] = laptop("approve", "--all", "--json").json
-    assert "`amount` is a number up to 10 " in rule["text"]
+    assert "amount is a number up to 10 " in rule["text"]
     assert rule["text"] in ParsedPage(page).text
     with laptop.open("clerk") as agent:
         assert [json.loads(call.data)["amount"] for call in homes.list_calls(agent)] == [4]

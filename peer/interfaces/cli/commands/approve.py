@@ -47,7 +47,9 @@ from peer.trust.approvals.admissions import is_admission
 from peer.trust.approvals.decisions import check_decision, decide, list_decidable, select_approval
 from peer.trust.approvals.kinds import format_id, is_rule, suggest_decision
 from peer.trust.approvals.presentation import parse_assignments
+from peer.trust.approvals.slips import find_slips
 from peer.trust.approvals.store import Approval, DecisionOptions
+from peer.trust.approvals.wording import label_field
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.records import replace
@@ -266,6 +268,9 @@ class _ApprovalQueue:
         decided = decide(
             self.peer, approval, approve=approve, reason=reason, always=always, options=options
         )
+        for name, slip in find_slips(approval.fields, options.corrections).items():
+            label = label_field(approval.text, name)
+            output.print_warning(output.Verbatim(f"{format_id(approval)}: in {label}, {slip}"))
         with suppress(OSError):
             os.remove(get_draft_path(self.peer.folder or "", approval))
         lines = [*_format_approval(decided, can_show=False)]

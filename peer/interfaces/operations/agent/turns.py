@@ -10,7 +10,8 @@ from contextlib import suppress
 from typing import Annotated
 
 from peer.agents.call_archive import load_former_calls
-from peer.agents.connections.store import CALL
+from peer.agents.connections.actions import describe_call
+from peer.agents.connections.store import CALL, CallStore
 from peer.agents.journal.descriptions import JournalAction, format_action
 from peer.agents.journal.store import JournalStore
 from peer.agents.moving.handover import end_handover
@@ -120,7 +121,7 @@ def _show_copied_log(
         if turn is None:
             return _list_turns(agent, limit, source)
         summary, messages = read_turn_messages(agent, turn)
-    *lines, _ = _format_turns(copy.name, [summary])
+        *lines, _ = _format_turns(agent, [summary])
     for message in messages:
         lines.append(
             output.bold(
@@ -136,7 +137,7 @@ def _list_turns(agent: LocalPeer, limit: int, *notes: str) -> Result[Sequence[Tu
     turns = list_agent_turns(agent, limit)
     has_more = turns and turns[0].id > 1 and len(turns) == limit
     warnings = ["there are earlier turns; raise --limit to see them"] if has_more else []
-    return Result(turns, _format_turns(agent.name, turns), [*notes, *warnings])
+    return Result(turns, [*_format_turns(agent, turns)], [*notes, *warnings])
 
 
 @operation(
@@ -349,7 +350,8 @@ def _format_resumed(row: Row) -> str:
     return line + (f", but {output.sanitize_line(row['reason'])}" if row["reason"] else "")
 
 
-def _format_turns(name: str, turns: Sequence[TurnSummary]) -> Iterator[str]:
+def _format_turns(agent: LocalPeer, turns: Sequence[TurnSummary]) -> Iterator[str]:
+    name = agent.name
     for turn in turns:
         outcome = output.sanitize_line(turn.outcome)  # Another machine may have written it.
         outcome = output.style_error(outcome) if outcome == "failed" else outcome
@@ -362,7 +364,7 @@ def _format_turns(name: str, turns: Sequence[TurnSummary]) -> Iterator[str]:
         if turn.first_turn != turn.id:
             yield f"  {'continues' if turn.is_continuation else 'repeats'} turn {turn.first_turn}"
         yield from (f"  {output.sanitize_line(cause['text'])}" for cause in turn.causes)
-        yield from (_format_journal_row(turn, action) for action in turn.actions)
+        yield from (_format_journal_row(agent, turn, action) for action in turn.actions)
         yield from _wrap(_list_changes(turn))
         if turn.error:
             yield f"  error: {output.sanitize_line(turn.error)}"
@@ -389,11 +391,17 @@ def _wrap(texts: Iterable[str]) -> Iterator[str]:
         yield from textwrap.wrap(text, _WIDTH, initial_indent="  ", subsequent_indent="    ")
 
 
-def _format_journal_row(turn: TurnSummary, action: JournalAction) -> str:
+def _format_journal_row(agent: LocalPeer, turn: TurnSummary, action: JournalAction) -> str:
     label = "-" if action.turn == turn.id else "- not repeated:"
     is_summary = action.text.strip() == turn.summary  # That follows in full.
     text = "" if is_summary or not action.text else f": {action.text}"
+    call = agent.home[CallStore].find(action.call) if action.call else None
+    reported = describe_call(agent, call) if call else None
+    if reported:
+        text = f": {reported.call} on {reported.connection}"
     line = f"  {one_line(output.sanitize_line(f'{label} {format_action(action)}{text}'), _WIDTH)}"
+    if reported and reported.arguments:
+        line += f"\n    {one_line(output.sanitize_line(reported.arguments), _WIDTH - 2)}"
     if action.kind == CALL and action.result:
         line += f"\n    {one_line(output.sanitize_line(f'result: {action.result}'), _WIDTH - 2)}"
     return line

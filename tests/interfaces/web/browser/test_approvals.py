@@ -140,7 +140,7 @@ def test_rule_and_unused_approval_are_revoked_in_one_place(shop: Machine, browse
     browser.press("Approve and add the rule")
     browser.find("#agents h2 a[href='/approvals']").send_keys("\n")
     browser.wait_until(lambda: "amount: 30" in browser.read("#unused"))
-    assert "`amount` is a number up to 50" in browser.read("#rules")
+    assert "amount is a number up to 50" in browser.read("#rules")
     browser.check_layout("rules-busy")
     for section in ("#unused", "#rules"):
         browser.press("Revoke", within=section)
