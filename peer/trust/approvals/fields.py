@@ -10,6 +10,8 @@ import math
 import re
 from collections.abc import Mapping
 from contextlib import suppress
+from decimal import Decimal
+from functools import partial
 from typing import Any
 
 from peer.home.text import one_line
@@ -44,8 +46,8 @@ def convert_value(name: str, old: Any, text: str) -> Any:
     """
     if isinstance(old, str):
         return text
-    with suppress(ValueError, RecursionError):
-        value = json.loads(text)
+    with suppress(ValueError, ArithmeticError, RecursionError):
+        value = json.loads(text, parse_float=partial(_parse_exact_number, name))
         if _is_field_value(value) and (old is None or _has_type_of(old, value)):
             return value
     if old is None:
@@ -54,6 +56,14 @@ def convert_value(name: str, old: Any, text: str) -> Any:
         f"{one_line(name, _NAME_CHARS)} must remain {_name_type(old)}",
         f"write it like {one_line(format_value(old), _NAME_CHARS)}",
     )
+
+
+def _parse_exact_number(name: str, text: str) -> float:
+    number = float(text)
+    if math.isfinite(number) and Decimal(repr(number)) != Decimal(text):
+        shown = one_line(name, _NAME_CHARS)
+        raise UsageError(f"{shown} would be rounded to {number}", "use at most 15 digits")
+    return number
 
 
 def _is_field_value(value: Any) -> bool:

@@ -88,3 +88,10 @@ def test_changed_sign_unit_or_kind_of_number_is_found(old: Any, text: str, findi
 def test_correction_of_another_type_is_refused(old: Any, text: str) -> None:
     with pytest.raises(UsageError, match="must remain"):
         convert_corrections({"x": old}, {"x": text})
+
+
+@pytest.mark.parametrize("text", ["0.123456789012345678", "12345678901234567890.5", "1e-400"])
+def test_corrected_number_is_never_rounded(text: str) -> None:
+    assert convert_corrections({"amount": 1.5}, {"amount": "0.10"}) == {"amount": 0.1}
+    with pytest.raises(UsageError, match="amount would be rounded"):
+        convert_corrections({"amount": 1.5}, {"amount": text})
