@@ -40,6 +40,7 @@ from peer.interfaces.web import (
 )
 from peer.interfaces.web.forms.commands import build_commands_page
 from peer.interfaces.web.forms.fields import list_fields, make_form_id
+from peer.interfaces.web.forms.submissions import MAX_UPLOAD_BYTES
 from peer.interfaces.web.forms.wording import build_error_page
 from peer.interfaces.web.knowledge import routes as knowledge_routes
 from peer.interfaces.web.mail import attachments
@@ -192,6 +193,7 @@ def _load_templates() -> Environment:
         list_call_fields=list_call_fields,
         list_form_fields=approvals.list_form_fields,
         summarize_values=approvals.summarize_values,
+        max_upload_bytes=MAX_UPLOAD_BYTES,
         box_height=graphs.BOX_HEIGHT,
         identicon=charts.draw_identicon,
         progress_bar=charts.draw_progress_bar,

@@ -124,7 +124,11 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
         "active_count": sum(
             (agent.last_turn_at or "") >= format_timestamp(since_ms) for agent in status.agents
         ),
-        "activity_paths": {"message": "/messages/", "insight": "/knowledge/", "peer": "/network#"},
+        "activity_paths": {
+            "message": "/messages/",
+            "insight": "/knowledge/",
+            "peer": "/network#peer-",
+        },
         "item_links": {
             item: ItemLink("", path.format(item.subject), label)
             for item in action_items

@@ -30,7 +30,7 @@ def load_page(studio: Studio, name: str = "laptop") -> str:
 
 
 def read_states(page: str) -> dict[str, str]:
-    pattern = r'<details id="([^"]+)" class="member.*?class="status"[^>]*>([^<]+)'
+    pattern = r'<details id="peer-([^"]+)" class="member.*?class="status"[^>]*>([^<]+)'
     return dict(re.findall(pattern, page, re.DOTALL))
 
 

@@ -2,10 +2,15 @@
 
 Every route takes a form with or without files. A failure is answered with a page that has the
 element `#form-error`, which the dashboard's script shows beside the field that it names.
+
+A *submission* is a form with its input. So an edited form is no repeat of an earlier one, and the
+permission to send a secret ends with an edit.
 """
 
 from __future__ import annotations
 
+import hashlib
+import json
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, nullcontext
@@ -25,7 +30,6 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.forms.wording import ALLOW_SECRET, build_error_page, reword_result
 from peer.interfaces.web.models import (
     CommandOutput,
-    Form,
     FormHandler,
     FormResult,
     Page,
@@ -78,23 +82,25 @@ class Submissions:
             async with _read_form(request) as form:
                 return await run_in_threadpool(self._execute, handler, form, request)
         except UsageError as error:
-            return await run_in_threadpool(self._reject, error, {})
+            return await run_in_threadpool(self._reject, build_error_page(error, {}), error)
 
-    def _execute(self, handler: FormHandler, form: Form, request: Request) -> Response:
+    def _execute(self, handler: FormHandler, form: UploadForm, request: Request) -> Response:
+        submission_id = _hash_submission(request.url.path, form)
+        allows_secrets = form.get(ALLOW_SECRET) == submission_id
         try:
             with self._lock, self._open_peer() as peer:
-                with peer.allow_secrets() if form.get(ALLOW_SECRET) else nullcontext():
-                    result = self._results.get(form["form"]) or handler(
+                with peer.allow_secrets() if allows_secrets else nullcontext():
+                    result = self._results.get(submission_id) or handler(
                         peer, form, **request.path_params
                     )
                 if isinstance(result, Page):
                     return self._render(peer, result)
-                self._store(form["form"], result)
+                self._store(submission_id, result)
         except SomaError as error:
-            return self._reject(error, form)
+            return self._reject(build_error_page(error, form, submission_id), error)
         next_path, _, fragment = result.next_path.partition("#")
         next_path, _, query = next_path.partition("?")
-        query += "&" * bool(query) + urlencode({"done": form["form"]})
+        query += "&" * bool(query) + urlencode({"done": submission_id})
         # A script cannot read the address of a redirect, so `forms.js` asks for it in a success.
         status_code = 200 if "x-no-redirect" in request.headers else 303
         return RedirectResponse(f"{next_path}?{query}{'#' * bool(fragment)}{fragment}", status_code)
@@ -106,13 +112,24 @@ class Submissions:
         if result.output:
             self.outputs[result.output.words] = result.output
 
-    def _reject(self, error: SomaError, form: Form) -> Response:
+    def _reject(self, page: Page, error: SomaError) -> Response:
         with self._open_peer() as peer:
-            return self._render(peer, build_error_page(error, form), get_status_code(error))
+            return self._render(peer, page, get_status_code(error))
 
     def _render(self, peer: Peer, page: Page, status_code: int = 200) -> Response:
         html = self._render_page(peer, lambda *_: page, PageRequest({}, {}))
         return HTMLResponse(html, status_code)
+
+
+def _hash_submission(path: str, form: UploadForm) -> str:
+    """Return the ID of a submission. It appears in an address, so it omits the passphrase."""
+    texts = {name: text for name, text in form.items() if name not in ("passphrase", ALLOW_SECRET)}
+    digest = hashlib.sha256(json.dumps([path, texts], sort_keys=True).encode())
+    for file in form.files:
+        digest.update(json.dumps(file.name).encode())
+        for chunk in file.read():
+            digest.update(chunk)
+    return digest.hexdigest()[:32]
 
 
 def get_status_code(error: SomaError) -> int:
@@ -132,7 +149,7 @@ async def read_body(request: Request, max_bytes: int) -> bytes | None:
 
 @asynccontextmanager
 async def _read_form(request: Request) -> AsyncIterator[UploadForm]:
-    """Yield a request's form, whose field `form` identifies the submission.
+    """Yield a request's form, whose field `form` is its random ID.
 
     Raises:
         UsageError: The form is too large or malformed.

@@ -89,7 +89,7 @@ def replace_placeholders(text: str, parameters: Sequence[Parameter]) -> str:
     return re.sub(r"\b[A-Z]+\b", lambda match: labels.get(match[0], match[0]), text)
 
 
-def build_error_page(error: SomaError, form: Form) -> Page:
+def build_error_page(error: SomaError, form: Form, submission_id: str = "") -> Page:
     """Build the page that reports an error, and gives back the input of the form that failed."""
     omitted = {*_UNTYPED_FIELDS, *form.get("fixed", "").split()}
     is_secret = isinstance(error, SecretError)
@@ -98,6 +98,7 @@ def build_error_page(error: SomaError, form: Form) -> Page:
         "text": text,
         "field": error.field or ("text" if is_secret and "text" in form else ""),
         "is_secret": is_secret,
+        "submission_id": submission_id,
         "texts": [
             value
             for name, value in form.items()

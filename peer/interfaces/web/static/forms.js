@@ -49,9 +49,21 @@ function clearSent(form, sent) {
   }
 }
 
+// A browser uploads all files before it reads the server's refusal.
+function findSizeError(fields) {
+  const files = [...fields].filter(([, value]) => value instanceof File);
+  const limit = document.body.dataset.maxUploadBytes;
+  if (files.reduce((sum, [, file]) => sum + file.size, 0) <= limit) return null;
+  const error = parsePage(`The files exceed ${limit >> 20} MiB; attach fewer or smaller ones`).body;
+  error.dataset.field = files[0][0];
+  return error;
+}
+
 async function submit(form, button) {
   const fields = new FormData(form, button);
   clearError(form); // An error may have added a field.
+  const sizeError = findSizeError(fields);
+  if (sizeError) return showError(form, button, sizeError);
   const body = form.enctype === "multipart/form-data" ? fields : new URLSearchParams(fields);
   const action = button?.getAttribute("formaction") ?? form.getAttribute("action");
   let reply, page;

@@ -1,15 +1,16 @@
-// Follow /network#NAME to the member's row. The server never sees the fragment, so a member on
-// another page of the list is requested by name.
+// Follow /network#peer-NAME to the member's row. The server never sees the fragment, so a member
+// on another page of the list is requested by name.
 
 function showMember() {
-  const name = location.hash.slice(1);
-  const target = document.getElementById(name);
-  if (target?.matches(".member")) {
+  const name = location.hash.match(/^#peer-([\w.-]+)$/)?.[1];
+  if (!name) return;
+  const target = document.getElementById(`peer-${name}`);
+  if (target) {
     target.open = true;
-  } else if (/^[\w.-]+$/.test(name) && !target) {
+  } else {
     const query = new URLSearchParams({ member: name });
     if (new URLSearchParams(location.search).get("member") !== name) {
-      location.replace(`/network?${query}#${name}`);
+      location.replace(`/network?${query}#peer-${name}`);
     }
   }
 }

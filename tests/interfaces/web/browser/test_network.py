@@ -36,16 +36,16 @@ def browser(studio: Studio) -> Iterator[Browser]:
 
 
 def read_state(browser: Browser, name: str) -> str:
-    return browser.read(f"#{name} .status")
+    return browser.read(f"#peer-{name} .status")
 
 
 def test_machines_are_shown_with_their_agents_and_guests_and_bridges_as_such(
     browser: Browser,
 ) -> None:
     browser.visit("/network")
-    assert browser.count("[id='machine:server'] :is(#books, #support) .beats") == 2
-    assert "this machine\nsteward" in browser.read("#laptop")
-    assert "guest" in browser.read("#maria")
+    assert browser.count("[id='machine:server'] :is(#peer-books, #peer-support) .beats") == 2
+    assert "this machine\nsteward" in browser.read("#peer-laptop")
+    assert "guest" in browser.read("#peer-maria")
     assert "bridge" in browser.read("[id='machine:laptop'] [data-kind=bridge]")
     assert "printworks" in browser.read(".link-map li .cluster")
     assert browser.count(".flow[data-tone=good]") == 2
@@ -54,22 +54,22 @@ def test_machines_are_shown_with_their_agents_and_guests_and_bridges_as_such(
 
 
 def test_dead_machine_says_what_to_do_and_its_agents_are_unreachable(browser: Browser) -> None:
-    browser.visit("/network#builder")
+    browser.visit("/network#peer-builder")
     assert browser.read("h1") == "workshop is not responding."
     states = [read_state(browser, name) for name in ("workshop", "builder", "books")]
     assert states == ["not responding", "unreachable", "idle"]
-    assert "workshop has stopped writing its heartbeat" in browser.read("#builder")
+    assert "workshop has stopped writing its heartbeat" in browser.read("#peer-builder")
     assert "peer agent move" in browser.read("[id='machine:workshop'] .remedy")
-    assert "missing" in browser.find("#builder .beats").get_attribute("aria-label")
+    assert "missing" in browser.find("#peer-builder .beats").get_attribute("aria-label")
 
 
 def test_founder_can_halt_and_resume_an_agent_with_the_keyboard(
     studio: Studio, browser: Browser
 ) -> None:
-    browser.visit("/network#books")
-    browser.find("#books details > summary").send_keys("\n")
-    browser.find("#books [name=reason]").send_keys("wrong ledger")
-    browser.press("Sign and halt", within="#books")
+    browser.visit("/network#peer-books")
+    browser.find("#peer-books details > summary").send_keys("\n")
+    browser.find("#peer-books [name=reason]").send_keys("wrong ledger")
+    browser.press("Sign and halt", within="#peer-books")
     browser.wait_until(lambda: "Not confirmed yet by books." in browser.read(".order"))
     assert "wrong ledger" in browser.read(".order")
     assert read_state(browser, "books") == "halting"
@@ -77,8 +77,8 @@ def test_founder_can_halt_and_resume_an_agent_with_the_keyboard(
     studio.laptop("tick")
     browser.wait_until(lambda: read_state(browser, "books") == "halted")
     assert "Not confirmed" not in browser.text
-    browser.find("#books details > summary").send_keys("\n")
-    browser.press("Sign and resume", within="#books")
+    browser.find("#peer-books details > summary").send_keys("\n")
+    browser.press("Sign and resume", within="#peer-books")
     browser.wait_until(lambda: read_state(browser, "books") == "resuming")
     studio.machines["server"]("tick", "--as", "books")
     studio.laptop("tick")
@@ -103,11 +103,11 @@ def test_halt_of_everything_names_the_peers_that_have_not_confirmed(browser: Bro
 
 
 def test_muted_peer_is_marked_and_can_be_unmuted(browser: Browser) -> None:
-    browser.visit("/network#maria")
-    browser.press("Mute", within="#maria")
-    browser.wait_until(lambda: "muted" in browser.read("#maria > summary"))
-    browser.press("Unmute", within="#maria")
-    browser.wait_until(lambda: "muted" not in browser.read("#maria > summary"))
+    browser.visit("/network#peer-maria")
+    browser.press("Mute", within="#peer-maria")
+    browser.wait_until(lambda: "muted" in browser.read("#peer-maria > summary"))
+    browser.press("Unmute", within="#peer-maria")
+    browser.wait_until(lambda: "muted" not in browser.read("#peer-maria > summary"))
 
 
 @pytest.mark.slow
@@ -118,14 +118,14 @@ def test_new_user_sees_this_machine_and_links_reach_members_on_later_pages(
     laptop = create_laptop(tmp_path, monkeypatch)
     with open_dashboard(laptop, "kay") as window:
         window.visit("/network")
-        assert "this machine" in window.read("#kay")
+        assert "this machine" in window.read("#peer-kay")
         assert "Halt everything" in window.text
         window.check_layout("network-empty")
         for index in range(MEMBERS_PER_PAGE):
             laptop.add_agent(f"agent{index:02}")
         window.visit("/")
-        window.visit(f"/network#agent{index}")
-        window.wait_until(lambda: "Reputation" in window.read(f"#agent{index}"))
+        window.visit(f"/network#peer-agent{index}")
+        window.wait_until(lambda: "Reputation" in window.read(f"#peer-agent{index}"))
         window.check_layout("network-second-page")
 
 
@@ -143,7 +143,7 @@ def test_bars_show_a_day_with_an_outage(tmp_path: Path) -> None:
         window.visit("/network")
         window.wait_until(lambda: "2 peers online" in window.read(".link-map"))
         labels = [
-            window.find(f"#{name} .beats").get_attribute("aria-label")
+            window.find(f"#peer-{name} .beats").get_attribute("aria-label")
             for name in ("server", "workshop")
         ]
         assert ["missing" in label for label in labels] == [False, True]
