@@ -15,6 +15,7 @@ from contextlib import nullcontext, suppress
 from typing import NamedTuple
 
 from peer.channels.approval_messages import apply_corrections, hash_corrections
+from peer.home.validation import blame_field
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.rule_terms import ANY, EXACT, RuleDraft
 from peer.interfaces.web import stewards
@@ -24,7 +25,6 @@ from peer.interfaces.web.models import (
     FormResult,
     Page,
     PageRequest,
-    blame_field,
     choose_next_path,
 )
 from peer.trust.approvals.decisions import (

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from itertools import count
 
 from peer.home.text import Row
-from peer.home.validation import validate_goal_id
+from peer.home.validation import blame_field, validate_goal_id
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.parameters import parse_line
 from peer.interfaces.web import operation_forms, stewards
@@ -18,7 +18,6 @@ from peer.interfaces.web.models import (
     Form,
     FormResult,
     PageRequest,
-    blame_field,
     require_form_text,
 )
 from peer.interfaces.web.paging import choose_paging

@@ -9,7 +9,6 @@ from typing import NamedTuple
 from peer.bus.mail.attachments import AttachmentSource
 from peer.home.extension_points import ExtensionPoint
 from peer.home.text import Row
-from peer.home.validation import blame_field as blame_field  # noqa: PLC0414
 from peer.interfaces.api.peer import Peer
 from soma_protocol.errors import UsageError
 

@@ -18,7 +18,7 @@ from peer.agents.requests.store import RequestStore
 from peer.bus.mail.mailbox import Mailbox
 from peer.bus.mail.save_attachments import sanitize_filename
 from peer.home.clock import SystemEntropy
-from peer.home.text import format_count, format_insight_time, format_known_cost
+from peer.home.text import format_count, format_known_cost
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import format_size
 from peer.interfaces.operation import find_operation
@@ -164,7 +164,6 @@ def _render_template(peer: Peer, page: Page, form_result: FormResult | None = No
         },
         time_tag=partial(filters.render_time, now_ms),
         zone=filters.format_zone(now_ms),
-        format_insight_time=format_insight_time,
         keys=_get_member_keys(peer),
     )
 

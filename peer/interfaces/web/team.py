@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from peer.agents.status import AgentSummary, list_agent_turns, open_agent_records
+from peer.agents.teammates.formatting import format_record
 from peer.home.action_item import ActionItem
 from peer.home.text import Row, format_count, format_timestamp
 from peer.interfaces.api.peer import Peer
@@ -25,7 +26,6 @@ from peer.interfaces.web.changes import describe_changes
 from peer.interfaces.web.charter import describe_charter
 from peer.interfaces.web.messages import list_conversations
 from peer.interfaces.web.models import ItemLink, Page, PageRequest
-from peer.interfaces.web.network.members import describe_member
 from peer.interfaces.web.paging import choose_paging
 from peer.interfaces.web.requests import describe_open_requests
 from peer.trust.approvals.decisions import list_in_transit, list_pending
@@ -73,10 +73,10 @@ def describe_agent(peer: Peer, members: Sequence[Member], agent: AgentSummary) -
     with suppress(HomeError), open_agent_records(peer.local, agent.name) as local:
         turns = list_agent_turns(local, 1) if local else []
     now_ms = peer.local.clock.wall_ms()
-    member = next((describe_member(m, now_ms) for m in members if m.name == agent.name), None)
+    member = next((each for each in members if each.name == agent.name), None)
     return agent.to_json() | {
-        "member": member,
-        "heartbeat": member["liveness"] if member else "never seen",
+        "member": member.to_json() | {"topics": format_record(member.record)} if member else None,
+        "heartbeat": filters.describe_liveness(member, now_ms) if member else "never seen",
         "obstacle": describe_obstacle(agent),
         "last_turn": turns[0].to_json() if turns else None,
     }

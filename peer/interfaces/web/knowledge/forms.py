@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from peer.bus.mail.cancel import cancel_message
 from peer.bus.mail.send import Sent
+from peer.home.validation import blame_field
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import (
     Form,
     FormResult,
-    blame_field,
     choose_next_path,
     require_form_text,
 )

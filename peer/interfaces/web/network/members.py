@@ -9,12 +9,10 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from peer.agents.teammates.formatting import describe_kind, format_record
 from peer.bus.health.history import LivenessHistory
 from peer.bus.health.liveness import UNRESPONSIVE_STATES
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.text import Row
 from peer.interfaces.views.members import Member, list_members
 from peer.interfaces.web import filters
 from peer.trust.governance.authorization import get_authorization
@@ -65,16 +63,6 @@ class Entry(NamedTuple):
     def is_former(self) -> bool:
         """Whether it is no longer a member."""
         return self.state in _FORMER_STATES
-
-
-def describe_member(member: Member, now_ms: int) -> Row:
-    """Return a member's JSON, with the phrases for its `liveness`, `place` and `topics`."""
-    return member.to_json() | {
-        "liveness": filters.describe_liveness(member, now_ms),
-        "is_unhealthy": filters.is_silent(member),
-        "place": describe_kind(member),
-        "topics": format_record(member.record),
-    }
 
 
 def is_check_overdue(peer: LocalPeer) -> bool:
