@@ -97,8 +97,6 @@ def describe_liveness(neighbour: Neighbour, now_ms: int) -> str:
     if is_silent(neighbour):
         last_seen = _to_local_datetime(now_ms - neighbour.last_seen_s * 1000)
         return f"no heartbeat since {_format_relative_time(last_seen, _to_local_datetime(now_ms))}"
-    if neighbour.state == "halted":
-        return "halted"
     minutes = neighbour.last_seen_s // 60
     ago = f"{minutes} min ago" if minutes < 120 else f"{minutes // 60} h ago"
     return f"{'late, ' if neighbour.state == 'late' else ''}seen {ago if minutes else 'just now'}"

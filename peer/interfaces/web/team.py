@@ -11,6 +11,7 @@ from contextlib import suppress
 
 from peer.agents.status import AgentSummary, list_agent_turns, open_agent_records
 from peer.agents.teammates.formatting import format_record
+from peer.agents.turns.markers import is_silent
 from peer.home.action_item import ActionItem
 from peer.home.text import Row, format_count, format_timestamp
 from peer.interfaces.api.peer import Peer
@@ -18,6 +19,7 @@ from peer.interfaces.formatting.status import describe_obstacle
 from peer.interfaces.reading import open_mailbox
 from peer.interfaces.views.action_items import summarize_action_items
 from peer.interfaces.views.activity import summarize_activity
+from peer.interfaces.views.halts import list_order_progress
 from peer.interfaces.views.members import Member, list_members
 from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
@@ -32,6 +34,7 @@ from peer.trust.approvals.decisions import list_in_transit, list_pending
 from peer.trust.approvals.kinds import format_id, has_rule_kind
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError
+from soma_protocol.records import replace
 
 MAX_CONVERSATIONS = 6
 MAX_REQUESTS = 6
@@ -74,6 +77,12 @@ def describe_agent(peer: Peer, members: Sequence[Member], agent: AgentSummary) -
         turns = list_agent_turns(local, 1) if local else []
     now_ms = peer.local.clock.wall_ms()
     member = next((each for each in members if each.name == agent.name), None)
+    if agent.state == "halted" and any(
+        agent.name in progress.unconfirmed for progress in list_order_progress(peer.local)
+    ):
+        agent = replace(agent, state="halting", reason="it has not confirmed the halt yet")
+    if turns and is_silent(turns[0].summary):
+        turns = [replace(turns[0], summary="")]
     return agent.to_json() | {
         "member": member.to_json() | {"topics": format_record(member.record)} if member else None,
         "heartbeat": filters.describe_liveness(member, now_ms) if member else "never seen",
@@ -86,7 +95,8 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
     """Build the opening page: problems, action items, requests, changes, agents and the charter."""
     status = build_status(peer.local, summarize=False)
     problems = _list_headline_problems(status)
-    items = status.action_items
+    # The headline states a halt, and links to its details.
+    items = [item for item in status.action_items if not (status.halts and item.kind == "stopped")]
     action_items = [item for item in items if item.needs_user]
     attention_text = (
         summarize_action_items(items) if action_items or (items and not problems) else ""

@@ -44,6 +44,14 @@ def ask_research(turn: Turn) -> str:
 
 
 @pytest.mark.costly
+def test_turn_without_a_reply_shows_no_reserved_word(laptop: Machine) -> None:
+    laptop("send", "writing", "The shop opens at nine.")
+    take_turn(laptop, "writing", lambda _: "NO_REPLY")
+    page = WebClient(laptop).log_in().get("/")
+    assert ("1 of 2 agents worked" in page, "NO_REPLY" in page) == (True, False)
+
+
+@pytest.mark.costly
 def test_opening_page_agrees_with_status_about_the_agents_of_both_machines(laptop: Machine) -> None:
     server = laptop.invite("server", "--mine")
     server.add_agent("backup", "--role", "Checks the backups")

@@ -73,6 +73,11 @@ def test_founder_can_halt_and_resume_an_agent_with_the_keyboard(
     browser.wait_until(lambda: "Not confirmed yet by books." in browser.read(".order"))
     assert "wrong ledger" in browser.read(".order")
     assert read_state(browser, "books") == "halting"
+    for path, row in (("/", "#agent-books"), ("/agents/books", "#headline")):
+        browser.visit(path)
+        assert browser.read(f"{row} .state") == "halting"
+        assert "halted" not in browser.read(row)
+    browser.visit("/network#books")
     studio.machines["server"]("tick", "--as", "books")
     studio.laptop("tick")
     browser.wait_until(lambda: read_state(browser, "books") == "halted")
@@ -93,7 +98,9 @@ def test_halt_of_everything_names_the_peers_that_have_not_confirmed(browser: Bro
     confirmation = browser.read(".form-result")
     assert "is halted" in confirmation
     assert ("--" in confirmation, "peer network show" in confirmation) == (False, False)
-    browser.visit("/network")
+    browser.visit("/")
+    assert "peer status" not in browser.text
+    browser.visit(browser.find("#headline a[href='/network']").get_dom_attribute("href"))
     assert "scout, server, support, workshop." in browser.read(".order")
     assert not browser.count(".member details")  # Only the whole halt can be lifted.
     browser.find(".order summary").send_keys("\n")
