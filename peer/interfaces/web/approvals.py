@@ -27,6 +27,7 @@ from peer.interfaces.web.models import (
     PageRequest,
     choose_next_path,
 )
+from peer.trust.approvals.admissions import is_admission
 from peer.trust.approvals.decisions import (
     check_decision,
     decide,
@@ -122,6 +123,11 @@ def is_heading_complete(approval: Approval) -> bool:
     return summarize_values(approval) == ", ".join(parts)
 
 
+def needs_passphrase(approval: Approval, steward: stewards.LocalSteward | None) -> bool:
+    """Return whether an approval admits an agent with a key that a tick may fail to unlock."""
+    return is_admission(approval) and steward is not None and steward.protection.has_passphrase
+
+
 def find_shown_approval(peer: Peer, id: str) -> Approval:
     """Return the approval that a page has shown, or raise `NotFoundError`."""
     try:
@@ -156,6 +162,8 @@ def ask_about_slips(peer: Peer, draft: RuleDraft, form: Form) -> Page | None:
     is_confirmed = form.get("confirmed") == hash_corrections(corrections)
     if is_confirmed or not find_slips(approval.fields, corrections):
         return None
+    if form.get("asked") == hash_corrections(corrections):
+        raise FieldError("confirmed", "nothing is approved yet", "tick this, or change the value")
     check_decision(approval, approve=True, always=False, options=draft.options)
     return _build_page(peer, approval, form, corrections)
 
@@ -178,6 +186,10 @@ def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResul
         words = ["approve", *([] if approve else ["--deny", f"--reason={reason}"]), "--", id]
         output = stewards.run_as_steward(peer, words, form.get("passphrase", ""))
         return FormResult(next_path, f"{output}.", command)
+    if approve and needs_passphrase(approval, stewards.find_local_steward(peer)):
+        stewards.run_as_steward(peer, ["approve", "--", id], form.get("passphrase", ""))
+        message = f"{approval.agent} is admitted, and starts at the next sync of {approval.sender}."
+        return FormResult(next_path, message, command)
     always = approve and bool(form.get("always"))
     draft = RuleDraft(approval, read_corrections(approval, form) if approve else {})
     if page := ask_about_slips(peer, draft, form):
@@ -204,10 +216,13 @@ def decide_selected(peer: Peer, form: Form) -> FormResult:
     if not ids:
         raise UsageError("no approval is selected", "tick the box of each one")
     candidates = [each for each in list_approvals(peer.local) if each.decider == "user"]
+    steward = stewards.find_local_steward(peer)
     try:
         approvals = [select_approval(candidates, id) for id in ids]
         for approval in approvals:
             check_decision(approval, approve=approve, always=False)
+            if approve and needs_passphrase(approval, steward):
+                raise UsageError(f"{approval.id} needs a passphrase", "approve it separately")
     except NotFoundError:
         problem = "nothing was decided: one of them is already decided, or has changed"
         raise NotFoundError(problem, "check the selection, and try again") from None

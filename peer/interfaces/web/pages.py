@@ -191,6 +191,7 @@ def _load_templates() -> Environment:
         is_rule=is_rule,
         list_call_fields=list_call_fields,
         list_form_fields=approvals.list_form_fields,
+        needs_passphrase=approvals.needs_passphrase,
         summarize_values=approvals.summarize_values,
         max_upload_bytes=MAX_UPLOAD_BYTES,
         box_height=graphs.BOX_HEIGHT,

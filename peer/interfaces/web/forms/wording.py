@@ -20,7 +20,7 @@ _COMMAND = re.compile(r"(`peer [^`]*`|(?<=: )peer .*)")
 # An option, or a command with a placeholder such as NAME.
 _SYNTAX = re.compile(rf"{_OPTION.pattern}|(?:`|: )peer [^`]* [A-Z]{{2,}}\b")
 _ASIDE_WITH_OPTION = re.compile(rf" \([^()]*{_OPTION.pattern}[^()]*\)")
-_UNTYPED_FIELDS = ("form", "next", "fixed", "passphrase", ALLOW_SECRET)
+_UNTYPED_FIELDS = ("form", "next", "fixed", "asked", "passphrase", ALLOW_SECRET)
 
 
 def find_named_parameter(text: str, parameters: Sequence[Parameter]) -> Parameter | None:

@@ -61,6 +61,7 @@ function findSizeError(fields) {
 
 async function submit(form, button) {
   const fields = new FormData(form, button);
+  find(".form-result:not(:has(.dismiss))")?.remove(); // It would seem to be about this form.
   clearError(form); // An error may have added a field.
   const sizeError = findSizeError(fields);
   if (sizeError) return showError(form, button, sizeError);

@@ -105,6 +105,22 @@ def test_call_is_named_from_its_fields_and_a_doubtful_correction_needs_a_second_
     assert ("amount: -12" in browser.text, "{" in browser.text) == (True, False)
 
 
+def test_slip_that_is_put_right_needs_no_confirmation(shop: Machine, browser: Browser) -> None:
+    id = hold_call(shop, {"amount": 20})
+    browser.visit(f"/approvals/{id}")
+    browser.find(f"#approving-{id} > summary").send_keys("\n")
+    browser.find("[name=value-1]").send_keys("\b\b-12")
+    browser.press("Approve", ".slip")
+    assert browser.driver.execute_script("return document.forms[1].checkValidity()")
+    browser.press("Approve", "label:has([name=confirmed]) + .field-error")
+    browser.find("[name=value-1]").send_keys("\b\b\b12")
+    browser.press("Approve")
+    with shop.open("clerk") as agent:
+        service = RecordingService()
+        send_approved_calls(agent, lambda _: service)
+    assert [json.loads(data) for data in service.bodies] == [{"amount": 12}]
+
+
 def test_long_list_is_paged_and_a_long_call_has_its_own_page(
     shop: Machine, browser: Browser
 ) -> None:
@@ -131,7 +147,7 @@ def test_rule_and_unused_approval_are_revoked_in_one_place(shop: Machine, browse
     browser.visit("/")
     browser.find(f"#approval-{id} a.button").send_keys("\n")
     browser.wait_until(lambda: "part 1 of the URL" in browser.read(".terms"))
-    browser.find("[name=allow-0][value=exact]").send_keys(" ")
+    assert browser.find("[name=allow-0][value=exact]").is_selected()
     browser.find("[name=allow-1][value=max]").send_keys(" ")
     browser.press("Show the rule", "fieldset:has([name=limit-1]) .slip")
     browser.find("[name=limit-1]").send_keys("50")
