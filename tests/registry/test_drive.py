@@ -9,7 +9,13 @@ from pathlib import Path
 import pytest
 
 from peer.home.clock import SystemClock
-from soma_protocol.errors import HomeError, MissingError, ShareDeniedError, ShareUnavailableError
+from soma_protocol.errors import (
+    HomeError,
+    MissingError,
+    ShareDeniedError,
+    ShareUnavailableError,
+    SpecialFileError,
+)
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS
 from soma_registry.drive import reads
 from soma_registry.drive.loopback import Loopback
@@ -202,3 +208,13 @@ def test_page_whose_write_fails_does_not_look_delivered(mount: Mount) -> None:
     with pytest.raises(ShareDeniedError):
         mount.share.write(PAGE, b"page")
     assert mount.open().list_names(INBOX, 9) == []
+
+
+def test_write_outdates_the_reads_below_its_path(mount: Mount) -> None:
+    share = mount.share
+    with share.snapshot():
+        with pytest.raises(MissingError):
+            share.read("f/a/b", 9)
+        share.write("f/a", b"a file")
+        with pytest.raises(SpecialFileError):
+            share.read("f/a/b", 9)

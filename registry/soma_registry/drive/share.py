@@ -237,11 +237,11 @@ class DriveShare(NoBatching):
         if batch:
             self._queue.add(batch, path, None)
             return
-        with self._changing(path, is_tree=True):
+        with self._changing(path):
             self._folder.remove(path)
 
     def remove_many(self, folder: str, names: Sequence[str]) -> int:
-        with self._changing(folder, is_tree=True):
+        with self._changing(folder):
             return self._folder.remove_many(folder, names)
 
     def make_folder(self, path: str, shared: bool = False) -> None:
@@ -261,14 +261,14 @@ class DriveShare(NoBatching):
         return batch if batch and path.startswith(f"{batch.folder}/") else None
 
     @contextmanager
-    def _changing(self, path: str, *, is_tree: bool = False) -> Iterator[None]:
+    def _changing(self, path: str) -> Iterator[None]:
         """Let a change follow the pending ones of its path, and outdate what was read before it."""
         self._wait_for_changes(path)
         try:
             yield
         finally:
             self._record_change(path, None)
-            if is_tree and (cache := self._cache):
+            if cache := self._cache:
                 cache.forget(lambda key: key.startswith(f"{path}/") or not path)
 
     def _wait_for_changes(self, path: str) -> None:
