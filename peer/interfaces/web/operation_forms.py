@@ -40,6 +40,8 @@ from soma_protocol.errors import (
 )
 
 _WAITING_CODES = (TimedOutError.exit_code, HumanNeededError.exit_code)  # Pending, and held.
+# Their order stays in force after a timeout, and the agent's page shows its progress.
+_ORDERS = ("agent pause", "agent resume")
 _FULL_ID = re.compile(f"[a-z2-7]{{{limits.item_id_chars},}}")
 
 
@@ -98,7 +100,12 @@ def _run(
         operation.check_arguments(arguments, "form")  # A subprocess would not name the field.
         words = _list_words(operation, arguments)
         return stewards.run_as_steward(peer, words, passphrase).splitlines(), [], False
-    result = operation.run(operation.get_subject(peer), arguments, "form")
+    try:
+        result = operation.run(operation.get_subject(peer), arguments, "form")
+    except TimedOutError as error:
+        if operation.words not in _ORDERS:
+            raise
+        return [], [error.problem], False
     lines, problems = list(result.lines), result.list_problems()
     result.confirm_shown()
     return lines, problems, bool(result.error and result.error.exit_code not in _WAITING_CODES)

@@ -13,7 +13,7 @@ from peer import Peer
 from peer.agents.replication.send import send_copies
 from peer.bus.mail.attachments import AttachmentSource
 from peer.bus.mail.send import send_items
-from soma_protocol.messages import Control, Note
+from soma_protocol.messages import Note
 from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.peer_cli import PeerCli
@@ -143,7 +143,10 @@ def test_chat_reaches_its_first_message_past_the_mail_of_programs(laptop: Machin
     web.get("/agents/clerk/notes/agent.toml", 404)
 
 
-def test_order_and_message_for_another_machine_show_their_progress(laptop: Machine) -> None:
+def test_order_and_message_for_another_machine_show_their_progress(
+    laptop: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.interfaces.orders.CONFIRMATION_TIMEOUT_MS", 0)
     server = laptop.invite("server", "--mine")
     server.add_agent("clerk")
     laptop("member", "admit", "clerk")
@@ -156,8 +159,9 @@ def test_order_and_message_for_another_machine_show_their_progress(laptop: Machi
 
     assert list_buttons() == ["pause"]
     assert list_states(web.post("/agents/clerk/send", text="Hello.")) == ["delivered"]
-    with laptop.open("kay") as host:
-        send_items(host, ["clerk"], [Control(action="pause")])
+    page = web.post("/run/agent/pause", name="clerk", next="/agents/clerk")
+    assert "has not confirmed the order" in page
+    assert "peer agent list" not in page
     assert "waits for server" in ParsedPage(web.get("/agents/clerk")).text
     assert list_buttons() == ["resume"]
     for machine in (server, laptop):
