@@ -14,7 +14,7 @@ from tests.support.agency import SCRIPT, Agency, list_open
 from tests.support.agent_machines import ADD, Machine, create_laptop
 from tests.support.bots.chats import refuse_process
 from tests.support.bots.memory import MemoryPhone
-from tests.support.web_client import ORIGIN, WebClient
+from tests.support.web_client import WebClient
 
 pytestmark = pytest.mark.costly
 
@@ -123,28 +123,6 @@ def test_passphrase_is_asked_for_only_on_the_stewards_machine(agency: Agency) ->
     agency.sync()
     assert list_members(agency) == {"one", "two", "three"}
     assert "its passphrase" not in agency.laptop("status").stdout
-
-
-@pytest.mark.integration
-def test_stewards_dashboard_admits_with_the_passphrase(agency: Agency) -> None:
-    """HOSTED-18."""
-    secret = agency.laptop.base / "secret"
-    secret.write_text("correct horse battery staple")
-    agency.laptop("steward", "protect", "--new-passphrase-file", str(secret))
-    id, other = (agency.server.add_agent(name)["approval"] for name in ("one", "two"))
-    agency.sync()
-    web, path = WebClient(agency.laptop).log_in(), f"/approvals/{id}/approve"
-    page = web.get("/")
-    assert 'name="passphrase"' in page.partition(path)[2].partition("</form>")[0]
-    assert f'name="id-{id}"' not in page
-    web.post("/approvals", 400, decision="approve", **{f"id-{id}": "on"})
-    refused = web.client.post(path, data={"passphrase": "wrong"}, headers={"origin": ORIGIN})
-    assert 'data-field="passphrase"' in refused.text
-    page = web.post(path, passphrase=secret.read_text())
-    assert ("one is admitted" in page, path in page) == (True, False)
-    web.post(f"/approvals/{other}/deny")
-    agency.sync()
-    assert list_members(agency) == {"one"}
 
 
 def test_colleague_and_agent_cannot_admit(agency: Agency, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,14 +12,13 @@ from peer.agents.requests.records import TeamRecords
 from peer.channels.approval_messages import apply_corrections
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.rule_terms import EXACT, RuleDraft
+from peer.interfaces.rule_terms import RuleDraft
 from peer.interfaces.web import approvals
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, choose_next_path
 from peer.interfaces.web.paging import choose_paging
 from peer.trust.approvals.decisions import check_decision, decide, list_rules
 from peer.trust.approvals.fields import is_number
 from peer.trust.approvals.store import Approval
-from peer.trust.approvals.wording import find_path_index
 from soma_protocol.errors import NotFoundError, UsageError
 
 _PAGE_SIZE = 20
@@ -97,11 +96,6 @@ def _build_new_rule_page(draft: RuleDraft, form: Form) -> Page:
         except UsageError as error:
             problem = error
     numbers = {name: number for number, name in enumerate(approval.fields)}
-    answers = {
-        f"allow-{numbers[name]}": EXACT
-        for name in draft.fields
-        if find_path_index(approval.text, name) is not None
-    } | {key: text for key, text in form.items() if key.startswith(_TERM_PREFIXES)}
     fixed = {"next": choose_next_path(form.get("next", ""), "/")}
     if draft.corrections:
         fixed["corrections"] = json.dumps(draft.corrections)
@@ -115,7 +109,7 @@ def _build_new_rule_page(draft: RuleDraft, form: Form) -> Page:
             )
             for name, value in draft.fields.items()
         ],
-        "answers": answers,
+        "answers": {key: text for key, text in form.items() if key.startswith(_TERM_PREFIXES)},
         "sentence": sentence,
         "problem": problem,
     }

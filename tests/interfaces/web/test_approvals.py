@@ -10,11 +10,12 @@ from urllib.parse import urlencode
 import pytest
 
 from tests.support import homes
+from tests.support.agent_machines import create_laptop
 from tests.support.browser import NEEDS_BROWSER, open_dashboard
 from tests.support.held_calls import add_clerk, create_shop, hold_call, hold_calls
 from tests.support.polling import wait_until
 from tests.support.servers.json_server import serve_json
-from tests.support.web_client import ParsedPage, WebClient
+from tests.support.web_client import ORIGIN, ParsedPage, WebClient
 
 HOSTILE = '"></textarea><script>alert(1)</script>\u202e'
 LETTER = "Dear Ann,\n\nwe are sorry about the lamp.\nYou will get the money back in four days."
@@ -182,3 +183,33 @@ def test_200_long_calls_are_paged_and_each_can_be_read_in_full(
     assert sorted(re.findall(r'name="id-(\w+)"', "".join(pages))) == sorted(ids)
     assert f"/approvals/{ids[0]}/approve" not in "".join(pages)
     assert "<&>" * 5_000 + "The end." in ParsedPage(web.get(f"/approvals/{ids[0]}")).text
+
+
+@pytest.mark.integration
+def test_new_agent_is_admitted_with_the_stewards_passphrase(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """HOSTED-18."""
+    monkeypatch.setattr("tests.support.peer_cli.is_unit_test_running", lambda: True)
+    laptop = create_laptop(tmp_path, monkeypatch)
+    server = laptop.invite("server", "--mine")
+    secret = laptop.base / "secret"
+    secret.write_text("correct horse battery staple")
+    laptop("steward", "protect", "--new-passphrase-file", str(secret))
+    id, other = (server.add_agent(name)["approval"] for name in ("one", "two"))
+    for machine in (server, laptop):
+        machine("tick")
+    web, path = WebClient(laptop).log_in(), f"/approvals/{id}/approve"
+    page = web.get("/")
+    assert 'name="passphrase"' in page.partition(path)[2].partition("</form>")[0]
+    assert f'name="id-{id}"' not in page
+    web.post("/approvals", 400, decision="approve", **{f"id-{id}": "on"})
+    refused = web.client.post(path, data={"passphrase": "wrong"}, headers={"origin": ORIGIN})
+    assert 'data-field="passphrase"' in refused.text
+    page = web.post(path, passphrase=secret.read_text())
+    assert ("one is admitted" in page, path in page) == (True, False)
+    web.post(f"/approvals/{other}/deny")
+    for machine in (server, laptop):
+        machine("tick")
+    members = {row["name"] for row in laptop("member", "list", "--json").json}
+    assert members & {"one", "two"} == {"one"}

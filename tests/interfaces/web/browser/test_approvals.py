@@ -147,7 +147,7 @@ def test_rule_and_unused_approval_are_revoked_in_one_place(shop: Machine, browse
     browser.visit("/")
     browser.find(f"#approval-{id} a.button").send_keys("\n")
     browser.wait_until(lambda: "part 1 of the URL" in browser.read(".terms"))
-    assert browser.find("[name=allow-0][value=exact]").is_selected()
+    browser.find("[name=allow-0][value=exact]").send_keys(" ")
     browser.find("[name=allow-1][value=max]").send_keys(" ")
     browser.press("Show the rule", "fieldset:has([name=limit-1]) .slip")
     browser.find("[name=limit-1]").send_keys("50")
