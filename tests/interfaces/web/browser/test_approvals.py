@@ -7,8 +7,11 @@ from collections.abc import Iterator
 
 import pytest
 
+from peer import Peer
 from peer.agents.connections.clients import send_approved_calls
 from peer.agents.connections.transport import Call, Reply
+from peer.agents.runner import lifecycle
+from peer.agents.turn import run_turn_in_process
 from peer.home.clock import SystemClock
 from soma_protocol import DAY_MS
 from tests.support.agent_machines import Machine
@@ -182,3 +185,27 @@ def test_call_is_no_longer_a_change_of_today_on_the_next_day(
         patch.setattr(SystemClock, "wall_ms", lambda clock: read_clock(clock) + DAY_MS)
         browser.visit("/")
         assert "No agent has made a changing call" in browser.read("#changes")
+
+
+def test_no_outcome_yet_and_queued_again_do_not_outlast_their_subjects(
+    shop: Machine, browser: Browser, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    id = hold_call(shop, {"amount": 20})
+    browser.visit("/")
+    browser.find(f"#approving-{id} > summary").send_keys("\n")
+    browser.press("Approve")
+    with shop.open("clerk") as agent:
+        send_approved_calls(agent, lambda _: RecordingService())
+        browser.wait_until(lambda: "/refunds" in browser.read("#changes"))
+        assert "no outcome yet" not in browser.text
+        monkeypatch.setattr(lifecycle, "MAX_FAILURES", 1)
+        run_turn_in_process(agent, lambda turn: turn.call("unknown", "GET", "/"), Peer.from_local)
+
+    browser.visit("/requests")
+    browser.driver.execute_script(
+        "const wait = setTimeout; setTimeout = (f, ms) => wait(f, ms / 3)"
+    )
+    browser.press("Retry")
+    assert "queued again" in browser.text
+    browser.wait_until(lambda: "queued again" not in browser.text)
+    assert browser.read(".requests .badge") == "queued"
