@@ -51,6 +51,8 @@ def _compare(old: Any, new: Any) -> str:
     was_number, is_number = (re.fullmatch(f"-?{PLAIN_NUMBER}", str(each)) for each in (old, new))
     if isinstance(old, str) and was_number and not is_number:
         return f"a plain number becomes other text, {change}"
+    if isinstance(old, str) and _QUANTITY.fullmatch(old) and not _list_quantities(new):
+        return f"the number is removed, {change}"
     return ""
 
 
