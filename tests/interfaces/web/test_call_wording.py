@@ -87,6 +87,15 @@ def test_rule_has_no_markup_and_no_quotes_around_a_number(shop: Machine) -> None
     assert expected in read(shop, "/approvals")
 
 
+def test_backticks_and_times_of_a_call_and_its_rule_stay_as_written(shop: Machine) -> None:
+    [id] = hold_calls(shop, [{"at": "2027-03-01 09:00 UTC"}], target="POST /refunds?`q`=1")
+    assert "and not in the body: `q`" in read(shop, "/")
+    shop("approve", id, "--always")
+    grants = WebClient(shop).log_in().get("/agents/clerk").partition("let it call shop")[2]
+    rule = ParsedPage(grants.partition("</li>")[0]).text
+    assert '"`q`" is exactly 1 in the query; at is exactly "2027-03-01 09:00 UTC"' in rule
+
+
 def test_terminal_points_out_a_changed_sign_and_logs_the_fields(shop: Machine) -> None:
     id = hold_call(shop, {"amount": 12, "weight": "5 kg"})
     shop("agent", "pause", "clerk")
