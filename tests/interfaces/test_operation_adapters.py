@@ -71,7 +71,7 @@ def test_operation_has_a_form_on_the_dashboard(cli: PeerCli) -> None:
     client = WebClient(cli, "core").log_in()
     form_id = client.find_form_id(client.get("/run"), "/run/message/greet")
     assert GREETING in client.post("/run/message/greet", form=form_id, name="ada", times="2")
-    assert GREETING in client.post("/run/message/greet", form=form_id, name="a second click")
+    assert "hello bob" in client.post("/run/message/greet", form=form_id, name="bob")
     client.post("/run/message/greet", 400, name="ada", times="many")
 
 

@@ -13,7 +13,11 @@ from peer.platform.dates import convert_to_local_time
 
 _MAX_TITLE_CHARS = 80
 _DAY_S = 86_400
-_SENTENCE_PART = re.compile(r"`(?P<code>[^`]+)`|(?P<time>\d{4}-\d\d-\d\d \d\d:\d\d) UTC")
+_TIME = r"(?P<time>\d{4}-\d\d-\d\d \d\d:\d\d) UTC"
+_SENTENCE_PART = re.compile(f"`(?P<code>[^`]+)`|{_TIME}")
+_DEADLINE = re.compile(
+    f"(?<= until ){_TIME}(?=(, because [a-z ]+)?$)"
+)  # A quotation ends otherwise.
 # Control characters and bidirectional overrides, which could disguise surrounding text.
 _UNSAFE_CHARACTERS = dict.fromkeys(
     (*range(9), *range(11, 32), *range(127, 160), *range(0x202A, 0x202F), *range(0x2066, 0x206A)),
@@ -36,8 +40,13 @@ def render_sentence(text: str) -> Markup:
     return Markup(_SENTENCE_PART.sub(_render_part, str(escape(replace_control_characters(text)))))
 
 
+def render_quoting_sentence(text: str) -> Markup:
+    """Escape a sentence that may quote a call or a rule. Only its own deadline becomes local."""
+    return Markup(_DEADLINE.sub(_render_part, str(escape(replace_control_characters(text)))))
+
+
 def _render_part(part: re.Match[str]) -> str:
-    if part["code"]:
+    if part.lastgroup == "code":
         return f"<code>{part['code']}</code>"
     try:
         time = _to_local_datetime(f"{part['time']}Z")

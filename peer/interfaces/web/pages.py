@@ -201,6 +201,7 @@ def _load_templates() -> Environment:
     )
     environment.filters.update(
         code=filters.render_sentence,
+        quoting=filters.render_quoting_sentence,
         markdown=render_markdown,
         counted=partial(format_count, group_digits=True),
         usd=format_known_cost,

@@ -136,7 +136,7 @@ def test_repeat_of_a_failed_call_is_revoked(shop: Machine) -> None:
     with shop.open("clerk") as agent:
         send_approved_calls(agent, lambda _: ClosedService())
     page = web.get("/approvals")
-    assert "the approved call has failed, and may be repeated" in page
+    assert "the approved call has failed, and may be repeated unchanged until <time" in page
     [path] = re.findall(r'action="(/approvals/\w+/revoke)"', page)
     assert "may be repeated" not in web.post(path)
     assert shop("approve", "--all", "--json").json == []

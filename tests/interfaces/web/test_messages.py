@@ -13,6 +13,7 @@ from peer import Peer
 from peer.agents.replication.send import send_copies
 from peer.bus.mail.attachments import AttachmentSource
 from peer.bus.mail.send import send_items
+from peer.home.storage.mail.received import ReceivedStore
 from soma_protocol.messages import Note
 from tests.support import homes
 from tests.support.agent_machines import Machine, create_laptop
@@ -202,13 +203,12 @@ def test_expired_and_refused_messages_say_so(cli: PeerCli, monkeypatch: pytest.M
     with Peer.open(home=str(cli.home), name="kay") as kay:
         homes.make_overdue(kay.local, late)
         kay.tick()
-        store = type(kay.home.received)
     page = web.get(f"/messages/{late}")
     assert list_states(page) == ["expired"]
     assert "before scout confirmed it; send it again" in page
     [odd] = cli("send", "core", "Odd.", "--as", "kay", "--json").json["ids"]
     # A recipient refuses a page only if the stream has forked, and says so in its receipt.
-    monkeypatch.setattr(store, "list_refused_pages", lambda *_: [(1, "STREAM-1")])
+    monkeypatch.setattr(ReceivedStore, "list_refused_pages", lambda *_: [(1, "STREAM-1")])
     for name in ("core", "core", "kay"):
         cli("tick", "--as", name)
     page = web.get(f"/messages/{odd}")

@@ -10,9 +10,10 @@ from threading import Event
 
 import pytest
 
+from peer.agents.requests.board import Board
 from peer.home.clock import SystemClock
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.web import pages
+from peer.interfaces.web import pages, requests
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard, serve_without_ticks
@@ -116,12 +117,13 @@ def test_today_changes_at_midnight_without_an_event(
 
 @pytest.mark.posix
 @pytest.mark.usefixtures("late_evening")
-def test_time_inside_a_sentence_is_in_the_zone_of_the_page(cli: PeerCli, browser: Browser) -> None:
-    cli("member", "invite", "visitor", "--as", "kay")
-    cli("tick", "--as", "core")
-    browser.visit("/network")
-    assert "visitor" in browser.text
-    assert ", 23:" in browser.text
+def test_time_inside_a_sentence_is_in_the_zone_of_the_page(
+    browser: Browser, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gap = f"The copy of clerk is from {datetime.now(UTC):%Y-%m-%d %H:%M} UTC."
+    monkeypatch.setattr(requests, "load_board", lambda *_, **__: Board([], [gap]))
+    browser.visit("/requests")
+    assert ", 23:" in browser.read(".gap")
     assert " UTC" not in browser.text
 
 
