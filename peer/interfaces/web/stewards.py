@@ -13,6 +13,7 @@ import subprocess
 from collections.abc import Sequence
 
 from peer.home import keys
+from peer.home.storage import state_keys
 from peer.home.storage.paths import get_home_root
 from peer.home.version import PEER_COMMAND
 from peer.interfaces.api.peer import Peer
@@ -102,6 +103,9 @@ def run_as_steward(peer: Peer, words: Sequence[str], passphrase: str) -> str:
         last_line = result.stderr.decode(errors="replace").strip().rpartition("\n")[2]
         raise _restore_error(result.returncode, last_line.removeprefix("peer: "))
     read_local_documents(peer.local)  # Make the result visible without waiting for a tick.
+    # A poll no longer finds that document new, but the agents have yet to read it.
+    with peer.local.home.transaction(durable=False):
+        peer.local.home.state.put(state_keys.TICK_REQUESTED_AT, peer.local.clock.wall_ms())
     return result.stdout.decode(errors="replace").strip()
 
 

@@ -21,7 +21,8 @@ from peer.interfaces.views.action_items import list_share_findings
 from peer.interfaces.views.hooks import refresh_views
 from peer.interfaces.web.messages import COMPOSE_PATH
 from peer.interfaces.web.models import PAGES
-from peer.service.tick.request import request_tick
+from peer.service.tick.request import PAUSED, request_tick
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import fetch_missing_rosters
 from soma_protocol.errors import HomeError
 
@@ -33,6 +34,7 @@ STALLED_ROUND_MS = 30_000
 # Each millisecond of a round delays the next by this much, to spare a slow drive or a git host.
 _PAUSE_PER_ROUND_MS = 10
 _MAX_PROBLEM_CHARS = 300
+_HALTED = "this machine is halted, so it processes no new messages"
 
 
 class DashboardSync:
@@ -80,7 +82,7 @@ class DashboardSync:
         self._problem = one_line(str(problem), _MAX_PROBLEM_CHARS)
         now_ms = self._clock.monotonic_ms()
         pause_ms = _PAUSE_PER_ROUND_MS * (now_ms - self._started_ms)
-        min_pause_ms = RETRY_PAUSE_MS if problem else MIN_PAUSE_MS
+        min_pause_ms = MIN_PAUSE_MS if problem in ("", _HALTED) else RETRY_PAUSE_MS
         self._round_due_ms = now_ms + min(max(pause_ms, min_pause_ms), MAX_PAUSE_MS)
 
     def _sync_peer(self) -> str:
@@ -97,4 +99,6 @@ class DashboardSync:
             problem = request_tick(peer.local) or warning or ""
             if not problem and any(item.kind == "outage" for item in self.findings):
                 self.look(peer)  # The tick has ended it.
+            if problem in ("", PAUSED) and get_authorization(peer.local).halts:
+                return _HALTED
             return problem

@@ -18,6 +18,7 @@ from soma_protocol.records import replace
 from soma_registry.drive.access import get_drive
 
 MAX_IDLE_MS = 60_000  # Ticks also retry deliveries, restart workers and notice silent peers.
+PAUSED = "this peer is paused; see `peer status`"
 
 
 def request_tick(peer: LocalPeer, *, in_background: bool = False) -> str:
@@ -108,4 +109,4 @@ def _tick_here(peer: LocalPeer, changes: bytes, *, has_news: bool) -> str:
     if report.state != "busy":
         with peer.home.transaction(durable=False):
             state.put(state_keys.REQUESTED_CHANGES, changes)
-    return "this peer is paused; see `peer status`" if report.state == "paused" else ""
+    return PAUSED if report.state == "paused" else ""

@@ -12,7 +12,13 @@ from pathlib import Path
 
 import pytest
 
+from peer import Peer
+from peer.home.clock import SystemClock
+from peer.interfaces.views.halts import list_order_progress
 from peer.interfaces.web.network.page import MEMBERS_PER_PAGE
+from peer.interfaces.web.stewards import run_as_steward
+from peer.interfaces.web.sync import DashboardSync
+from peer.service.tick.request import request_tick
 from tests.support.agent_machines import create_laptop
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
 from tests.support.studio import Studio, simulate_studio
@@ -107,6 +113,23 @@ def test_halt_of_everything_names_the_peers_that_have_not_confirmed(browser: Bro
     browser.check_layout("network-halted")
     browser.press("Sign and resume")
     browser.wait_until(lambda: read_state(browser, "laptop") == "online")
+
+
+def test_halt_without_the_service_is_named_and_confirmed_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    laptop = create_laptop(tmp_path, monkeypatch)
+    laptop.add_agent("clerk")
+    laptop("tick")
+    with laptop.open("kay") as host:
+        for _ in range(3):
+            request_tick(host)
+        run_as_steward(Peer.from_local(host), ["halt", "--"], "")
+    sync = DashboardSync(lambda: Peer.open(home=str(laptop.home), name="kay"), SystemClock())
+    for _ in range(3):
+        assert sync._sync_peer().startswith("this machine is halted")
+    with laptop.open("kay") as host:
+        assert [list(order.unconfirmed) for order in list_order_progress(host)] == [[]]
 
 
 def test_muted_peer_is_marked_and_can_be_unmuted(browser: Browser) -> None:
