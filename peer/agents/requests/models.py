@@ -26,6 +26,7 @@ class Span(JsonModel):
         state: A request's state, which other steps use too, or else `needs you` or `unknown`.
         request: The id of a request outside the tree that a message has started or joined, or "".
         remarks: Short facts, such as `approved` or `repeats turn 3`.
+        unused_approval: The id of a failed call's approval, while it can be revoked, or "".
         start_ms: The Unix time by the actor's clock, or None if none is recorded.
         end_ms: The end of a turn or of the wait for a call. For a message or a routine, the end of
             all that it has led to.
@@ -46,6 +47,7 @@ class Span(JsonModel):
     state: str = "done"
     request: str = ""
     remarks: tuple[str, ...] = ()
+    unused_approval: str = ""
     start_ms: int | None = None
     end_ms: int | None = None
     cost: float = 0.0

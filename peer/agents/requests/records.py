@@ -337,11 +337,10 @@ def _describe_call(
     approval = "corrected" if call.corrected_fields else "approved" * bool(call.is_approved)
     if call.decided_by not in ("", THE_OWNER):
         approval = f"{approval or 'decided'} by {call.decided_by}"
-    if call.state == "failed" and call.approved_until > agent.clock.wall_ms():
+    is_unused = call.state == "failed" and call.approved_until > agent.clock.wall_ms()
+    if is_unused:
         until = format_minute(format_timestamp(call.approved_until))
-        command = f"peer approve {compute_approval_id(agent.name, call)} --deny"
-        scope = f"which covers one repeat until {until} UTC, unless you run `{command}`"
-        approval = f"{approval or 'approved'}, {scope}"
+        approval = f"{approval or 'approved'}, which covers one repeat until {until} UTC"
     subject = call.subject
     wait = agent.home[TurnStore].find_cause(CALL, subject)
     end_ms = next((clamp_time(turn.started_at) for turn in turns if subject in turn.causes), None)
@@ -356,6 +355,7 @@ def _describe_call(
         result=str(entry.result or ""),
         state="failed" if call.is_error else state,
         remarks=tuple(filter(None, (approval, remark))),
+        unused_approval=compute_approval_id(agent.name, call) if is_unused else "",
         start_ms=clamp_time(wait.added_at) if wait else None,
         end_ms=end_ms,
     )

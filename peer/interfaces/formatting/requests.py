@@ -35,6 +35,8 @@ def _format_span(span: Span, start_ms: int, branch: str, indent: str) -> Iterato
         yield _cut(_fit_indent(branch) + line, _WIDTH)
         return
     facts = [*(() if span.state == "done" else (span.state,)), *span.remarks]
+    if span.unused_approval:
+        facts.append(f"to revoke the approval, run `peer approve {span.unused_approval} --deny`")
     if span.request not in ("", span.id):
         facts.append(f"in request {span.request[: output.ID_CHARS]}")
     elif span.request:

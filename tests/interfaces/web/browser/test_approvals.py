@@ -20,6 +20,11 @@ from tests.support.held_calls import create_shop, hold_call, hold_calls
 from tests.support.turns import AcceptingService
 
 pytestmark = [pytest.mark.integration, NEEDS_BROWSER]
+_FOCUS_BEHIND_CONFIRMATION = """
+    const [button] = arguments, confirmation = document.querySelector(".form-result");
+    document.documentElement.style.scrollBehavior = "auto";
+    scrollBy(0, button.getBoundingClientRect().top - confirmation.getBoundingClientRect().top);
+    button.focus()"""
 
 
 class RecordingService(AcceptingService):
@@ -209,3 +214,40 @@ def test_no_outcome_yet_and_queued_again_do_not_outlast_their_subjects(
     assert "queued again" in browser.text
     browser.wait_until(lambda: "queued again" not in browser.text)
     assert browser.read(".requests .badge") == "queued"
+
+
+def test_confirmation_does_not_cover_the_focused_button(shop: Machine, browser: Browser) -> None:
+    first, second = hold_calls(shop, [{"order": 1}, {"order": 2}])
+    browser.set_viewport(390, "light", 500)
+    browser.visit("/")
+    browser.find(f"#approving-{first} > summary").send_keys("\n")
+    browser.press("Approve")
+    button = browser.find(f"#approving-{second} > summary")
+    browser.driver.execute_script(_FOCUS_BEHIND_CONFIRMATION, button)
+    script = "return arguments[0].getBoundingClientRect()"
+    covered, cover = (
+        browser.driver.execute_script(script, each)
+        for each in (button, browser.find(".form-result"))
+    )
+    browser.set_viewport(1280, "light")
+    assert covered["bottom"] <= cover["top"]
+
+
+def test_step_of_a_failed_call_leads_to_the_revocation_of_its_approval(
+    shop: Machine, browser: Browser, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shop("approve", hold_call(shop, {"amount": 77}))
+    monkeypatch.setattr(AcceptingService, "send", lambda *_: Reply("Log in.", True, 401))
+    with shop.open("clerk") as agent:
+        send_approved_calls(agent, lambda _: AcceptingService())
+    [request] = shop("request", "list", "--json").json
+    assert "--deny" in shop("request", "show", request["id"]).stdout
+    browser.visit(f"/requests/{request['id']}")
+    assert "covers one repeat" in browser.text
+    assert "--deny" not in browser.text
+    browser.find("[data-kind=call] summary").send_keys("\n")
+    browser.find("[data-kind=call] a[href^='/approvals']").send_keys("\n")
+    browser.wait_until(lambda: "amount: 77" in browser.read("#unused"))
+    browser.press("Revoke", within="#unused")
+    browser.visit(f"/requests/{request['id']}")
+    assert "covers one repeat" not in browser.text
