@@ -64,6 +64,7 @@ def test_live_update_keeps_the_review(
         browser.check_layout("review-outdated")
         browser.find("#outdated button").click()
         assert "A=2" in browser.read(".diff")
+        assert browser.find(".line").size["width"] == browser.find(".line.added").size["width"]
         assert browser.count(".acceptance :checked") == 0
         assert comment.get_attribute("value") == "just a very nice spot?"
         assert browser.console_messages == []
