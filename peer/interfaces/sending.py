@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from peer.bus.mail.cancel import Cancelled
     from peer.bus.mail.wake_report import NotWoken
 
+TRACKING_ADVICE = "track it with `peer message trace"
+
 
 class VerbatimNote(Note, Verbatim):
     """A note whose commands get no local options, because they are for another machine."""
@@ -103,7 +105,7 @@ def describe_delivery(sent: Sent) -> str:
     if sent.to == ("all",):
         return "published; every member of the cluster can read it after their next tick"
     state = "on its way" if any("@" in recipient for recipient in sent.to) else "delivered"
-    hint = f"; track it with `peer message trace {sent.ids[0][:ID_CHARS]}`"
+    hint = f"; {TRACKING_ADVICE} {sent.ids[0][:ID_CHARS]}`"
     return f"{state} to {recipients}{'' if get_turn_path() else hint}"
 
 

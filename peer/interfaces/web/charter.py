@@ -87,6 +87,6 @@ def _derive_id(noun: str, text: str, texts: Mapping[str, str]) -> str:
     if same_ids := [id for id in texts if texts[id] == text]:
         return same_ids[0]
     words = [word.text for word in split_words(text) if word.text.isascii()]
-    stem = "-".join(words[:_ID_WORDS])[:_ID_CHARS].rstrip("-") or noun
-    ids = (f"{stem}-{number}" if number > 1 else stem for number in count(1))
+    stem = "-".join(words[:_ID_WORDS])[:_ID_CHARS].rstrip("-")
+    ids = (f"{stem or noun}-{number}" if number > 1 or not stem else stem for number in count(1))
     return next(id for id in ids if id not in texts)

@@ -106,7 +106,7 @@ def test_dashboard_task_view_updates_live_until_the_task_is_done(tmp_path: Path)
         browser.find("body").send_keys("/")  # This key focuses the task field.
         browser.driver.switch_to.active_element.send_keys("sleep 1 second")
         browser.find("form.main-form button").click()
-        browser.wait_until(lambda: "peer do" in browser.text)
+        browser.wait_until(lambda: browser.read(".form-result") == "The task was added.")
         browser.wait_until(lambda: browser.count("#task [data-phase=done]"))
         assert browser.console_messages == []
 

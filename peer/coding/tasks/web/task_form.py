@@ -192,7 +192,7 @@ def submit_task(peer: Peer, form: UploadForm) -> FormResult:
         refusal.field = cause.field
         raise refusal from error
     message = "\n".join(["The task was added.", *warnings])
-    return FormResult(f"/tasks/{task.id}", message, "peer do TEXT", has_problem=bool(warnings))
+    return FormResult(f"/tasks/{task.id}", message, "", has_problem=bool(warnings))
 
 
 def _read_task(peer: LocalPeer, form: UploadForm) -> NewTask:

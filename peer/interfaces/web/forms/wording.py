@@ -11,14 +11,15 @@ from click import unstyle
 from peer.interfaces.formatting.output import MARGIN
 from peer.interfaces.operation import Operation
 from peer.interfaces.parameters import Parameter
+from peer.interfaces.sending import TRACKING_ADVICE
 from peer.interfaces.web.models import Form, FormResult, Page
 from soma_protocol.errors import SecretError, SomaError
 
 ALLOW_SECRET = "allow_secret"
 _OPTION = re.compile(r"(?<![\w'\"-])--[a-z][a-z-]*")
 _COMMAND = re.compile(r"(`peer [^`]*`|(?<=: )peer .*)")
-# An option, or a command with a placeholder such as NAME.
-_SYNTAX = re.compile(rf"{_OPTION.pattern}|(?:`|: )peer [^`]* [A-Z]{{2,}}\b")
+# An option, a command with a placeholder such as NAME, or one that a message's page replaces.
+_SYNTAX = re.compile(rf"{_OPTION.pattern}|(?:`|: )peer [^`]* [A-Z]{{2,}}\b|^{TRACKING_ADVICE}")
 _ASIDE_WITH_OPTION = re.compile(rf" \([^()]*{_OPTION.pattern}[^()]*\)")
 _UNTYPED_FIELDS = ("form", "next", "fixed", "asked", "passphrase", ALLOW_SECRET)
 

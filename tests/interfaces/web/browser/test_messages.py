@@ -56,6 +56,7 @@ def test_files_are_sent_and_downloaded_and_the_state_follows_the_message(
 ) -> None:
     (file := tmp_path / "prix d'été #1.html").write_text("<script>14</script>")
     write_message(browser, "ann", "The prices.", file)
+    assert browser.read(".form-result").splitlines()[0] == "delivered to ann"
     assert browser.read(".message .delivery b") == "delivered"
     [message] = ann("inbox", "--json").json
     ann("message", "reply", message["id"], "Corrected.", "--attach", str(file))
