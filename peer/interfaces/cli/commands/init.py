@@ -72,4 +72,4 @@ def _format_network(network: dict[str, Any]) -> Iterator[str]:
     schedule = f" that syncs {describe_schedule(network['every'])}" if network["every"] else ""
     yield f"you are {steward}, with an inbox{schedule}: `peer inbox`"
     yield "next, add an agent: peer agent add NAME DIR"
-    yield "or another machine: peer member invite NAME"
+    yield "or another machine: peer member invite NAME --mine"
