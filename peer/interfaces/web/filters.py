@@ -15,9 +15,8 @@ _MAX_TITLE_CHARS = 80
 _DAY_S = 86_400
 _TIME = r"(?P<time>\d{4}-\d\d-\d\d \d\d:\d\d) UTC"
 _SENTENCE_PART = re.compile(f"`(?P<code>[^`]+)`|{_TIME}")
-_DEADLINE = re.compile(
-    f"(?<= until ){_TIME}(?=(, because [a-z ]+)?$)"
-)  # A quotation ends otherwise.
+# A quoted time would be followed by a quotation mark.
+_DEADLINE = re.compile(f"(?<= until ){_TIME}(?=(, because [a-z ]+)?$)")
 # Control characters and bidirectional overrides, which could disguise surrounding text.
 _UNSAFE_CHARACTERS = dict.fromkeys(
     (*range(9), *range(11, 32), *range(127, 160), *range(0x202A, 0x202F), *range(0x2066, 0x206A)),

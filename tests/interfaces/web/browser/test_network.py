@@ -83,7 +83,7 @@ def test_founder_can_halt_and_resume_an_agent_with_the_keyboard(
         browser.visit(path)
         assert browser.read(f"{row} .state") == "halting"
         assert "halted" not in browser.read(row)
-    browser.visit("/network#books")
+    browser.visit("/network#peer-books")
     studio.machines["server"]("tick", "--as", "books")
     studio.laptop("tick")
     browser.wait_until(lambda: read_state(browser, "books") == "halted")
