@@ -36,7 +36,7 @@ from soma_protocol.messages import ControlAction
 _OWN_COMMANDS = {
     "/ask": ("AGENT [TEXT]", "Talk to another agent."),
     "/status": ("", "Show what needs you, and your agents."),
-    "/requests": (ARGUMENTS, "Show the open requests and tasks, or cancel or retry one."),
+    "/requests": (ARGUMENTS, "Show the open work, or cancel or retry an item."),
     "/approve": ("[ID ...]", "Show the approvals that wait, to decide several at once."),
     "/rules": ("[AGENT]", "Show what agents may change unasked, or revoke it."),
     "/cancel": ("[AGENT]", "End the current turn of all agents, or of one."),
