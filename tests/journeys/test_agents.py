@@ -160,7 +160,9 @@ def test_exit_code_75_pauses_the_agent_and_sets_nothing_aside(laptop: Account) -
 
 
 def test_wait_for_an_answer_names_the_approval_that_delays_it(laptop: Account) -> None:
-    directory = add_agent(laptop, "clerk", "--run", "peer call shop POST /refunds; echo NO_REPLY")
+    # A call in the second turn would be a second approval, with a warning of its own.
+    command = "mkdir called && peer call shop POST /refunds; echo NO_REPLY"
+    directory = add_agent(laptop, "clerk", "--run", command)
     with (directory / "agent.toml").open("a") as definition:
         definition.write('[connections.shop]\nurl = "http://127.0.0.1:9"\n')
     assert "--max-turns" in laptop("agent", "add", "clerk", "--budget", "1", "--yes").stderr

@@ -40,7 +40,7 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     form_id = kay.find_form_id(page, "/do")
     for _ in range(2):  # Simulate a double click.
         body = kay.post("/do", form=form_id, text="echo once")
-        assert "peer do" in body
+        assert "The task was added." in body
     assert len(cli("task", "list", "--as", "kay", "--all", "--json").json) == 1
     task = cli("do", "--as", "kay", "--review", "--json", "echo <b>hello</b>").json
     cli("work", "--as", "kay", env={"PEER_WORK_SLOTS": "1"})
