@@ -43,7 +43,7 @@ _OWN_COMMANDS = {
     "/stop": ("[AGENT]", "Cancel, and pause an agent whose next message waits."),
     "/pause": ("[AGENT]", "Pause the agents on all your machines, or one."),
     "/resume": ("[AGENT]", "Let them work again."),
-    "/reply": ("ID TEXT", "Reply to a message, a request or a task."),
+    "/reply": ("ID TEXT", "Reply to a message, or to open work."),
     "/help": ("", "List the commands."),
 }
 _ALIASES = {"/start": "/help", "/approvals": "/approve", "/deny": "/approve"}
