@@ -122,6 +122,7 @@ def test_error_names_fields_instead_of_options(kay: WebClient) -> None:
     assert text.startswith("“Topics” requires “Kind: question”")
 
 
+@pytest.mark.extensions("coding")
 def test_remedy_with_the_forms_own_command_names_its_fields() -> None:
     retry = find_operation("task retry")
     assert retry is not None
