@@ -34,7 +34,7 @@ _CALL_CHARS = 120
 def list_reported_failures(peer: LocalPeer) -> Iterator[ActionItem]:
     """Yield an item for each unread message that is the first to report an open failure."""
     seen_ids: set[str] = set()
-    for message in peer.home.messages.list_containing(_MARKERS, include_read=False):
+    for message in peer.home.messages.list_call_reports(_MARKERS, include_read=False):
         failures = [
             action
             for action in _list_actions(peer, message)
@@ -85,7 +85,9 @@ def _list_reports(peer: LocalPeer, call_id: str, outcome: str) -> list[StoredMes
     """Return the messages that report an outcome. A lead repeats those of its helpers."""
     return [
         message
-        for message in peer.home.messages.list_containing([f'"id":"{call_id}"'], include_read=True)
+        for message in peer.home.messages.list_call_reports(
+            [f'"id":"{call_id}"'], include_read=True
+        )
         if (call_id, outcome) in ((each.id, each.outcome) for each in _list_actions(peer, message))
     ]
 

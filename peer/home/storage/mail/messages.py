@@ -225,12 +225,13 @@ class MessageStore(Store):
             max_items,
         )
 
-    def list_containing(self, texts: Sequence[str], *, include_read: bool) -> list[StoredMessage]:
-        """Return the inbox's direct messages whose JSON has one of some texts, oldest first."""
+    def list_call_reports(self, texts: Sequence[str], *, include_read: bool) -> list[StoredMessage]:
+        """Return the inbox's direct messages with calls and one of some texts, oldest first."""
         matches = " OR ".join("instr(item.data, ?)" for _ in texts)
         where = f"{_build_inbox_condition(include_read, None)} AND item.audience <> 'all'"
-        values = [text.encode() for text in texts]
-        return self._select_visible(f"{where} AND ({matches}) ORDER BY item.row_id", *values)
+        where += f" AND instr(item.data, ?) AND ({matches})"
+        values = [text.encode() for text in ('"calls":', *texts)]
+        return self._select_visible(f"{where} ORDER BY item.row_id", *values)
 
     def list_unread_since(self, since_ms: int) -> list[StoredMessage]:
         """Return the inbox's unread messages from a wall-clock time on, oldest first."""
