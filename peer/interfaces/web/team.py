@@ -112,7 +112,14 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
         for entry in summarize_activity(peer.local, since_ms, limit=None)
         if not subjects & {entry.id, entry.id[:8]}
     ][::-1]
-    lists = (action_items, decided, team["changes"]["rows"], team["agents"], warnings, activity)
+    lists: list[Sequence[object]] = [
+        action_items,
+        decided,
+        team["changes"]["rows"],
+        team["agents"],
+        warnings,
+        activity,
+    ]
     paging = {
         name: choose_paging(request, len(rows), size, name)
         for (name, size), rows in zip(_PAGE_SIZES.items(), lists, strict=True)
