@@ -36,13 +36,14 @@ _SELECT_TOTALS = (
     " CASE WHEN is_pool_run THEN 'pool' ELSE engine END, model, project, labels, is_private,"
     f" submitter, iif(turn_id, '', agent), goal FROM run WHERE {RUN_TIME} BETWEEN ?1 AND ?2"
     f" AND (is_own OR is_pool_run) AND {_HAS_REACHED_MODEL}"
-    " GROUP BY {period}, 6, 7, 8, 9, 10, 11, 12, 13 ORDER BY 1"
+    " GROUP BY 6, 7, 8, 9, 10, 11, 12, 13"
 )
-_SELECT_USAGE = _SELECT_TOTALS.format(
-    period=f"{RUN_TIME} - {RUN_TIME} % CASE WHEN {RUN_TIME} < ?3 THEN {DAY_MS} ELSE {HOUR_MS} END"
+_SELECT_USAGE = (
+    f"{_SELECT_TOTALS}, {RUN_TIME} - {RUN_TIME} %"
+    f" CASE WHEN {RUN_TIME} < ?3 THEN {DAY_MS} ELSE {HOUR_MS} END ORDER BY 1"
 )
-_SELECT_DAILY_USAGE = _SELECT_TOTALS.format(
-    period=f"date({RUN_TIME} / 1000, 'unixepoch', 'localtime')"
+_SELECT_DAILY_USAGE = (
+    f"{_SELECT_TOTALS}, date({RUN_TIME} / 1000, 'unixepoch', 'localtime') ORDER BY 1"
 )
 _SUM_REQUESTS = (
     f"SELECT request_id, max({RUN_TIME}), {RUN_SUMS} FROM run WHERE +agent = ?1 AND request_id IN"

@@ -95,8 +95,7 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
     """Build the opening page: problems, action items, requests, changes, agents and the charter."""
     status = build_status(peer.local, summarize=False)
     problems = _list_headline_problems(status)
-    # The headline states a halt, and links to its details.
-    items = [item for item in status.action_items if not (status.halts and item.kind == "stopped")]
+    items = status.action_items
     action_items = [item for item in items if item.needs_user]
     attention_text = (
         summarize_action_items(items) if action_items or (items and not problems) else ""

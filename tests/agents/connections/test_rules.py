@@ -384,9 +384,11 @@ def test_unused_approval_is_listed_in_its_request_until_it_is_denied(shop: Shop)
     def show_request() -> str:
         return shop.server("request", "show", approval["request"], "--json").stdout
 
-    [id] = re.findall(r"peer approve (\w+) --deny", show_request())
+    [id] = re.findall(r'"unused_approval": ?"(\w+)"', show_request())
+    text = shop.server("request", "show", approval["request"]).stdout
+    assert f"peer approve {id} --deny" in " ".join(text.split())
     shop.server("approve", id, "--deny")
-    assert "--deny" not in show_request()
+    assert id not in show_request()
 
 
 def change_address(shop: Shop, rules: str) -> None:

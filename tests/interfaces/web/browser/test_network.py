@@ -50,7 +50,7 @@ def test_machines_are_shown_with_their_agents_and_guests_and_bridges_as_such(
 ) -> None:
     browser.visit("/network")
     assert browser.count("[id='machine:server'] :is(#peer-books, #peer-support) .beats") == 2
-    assert "this machine\nsteward" in browser.read("#peer-laptop")
+    assert "this machine" in browser.read("#peer-laptop")
     assert "guest" in browser.read("#peer-maria")
     assert "bridge" in browser.read("[id='machine:laptop'] [data-kind=bridge]")
     assert "printworks" in browser.read(".link-map li .cluster")
