@@ -16,7 +16,7 @@ from itertools import pairwise, product
 from typing import NamedTuple
 
 from peer.agents.connections.kept_servers import stop_kept_servers
-from peer.agents.runner.launcher import end_dead_turn
+from peer.agents.runner.launcher import TURN_LOCK, end_dead_turn
 from peer.engines.connect.connections import find_connection, is_connected
 from peer.engines.connect.connector import Connector, list_connectors
 from peer.engines.connect.install import apply_changes, plan_changes
@@ -260,6 +260,8 @@ def _clean_up(folder: str) -> None:
         with suppress(SomaError):
             peer = open_peer(folder, paths.read_identity(folder), defer_key=True)
             cleanup.callback(peer.home.close)
+            # A killed process loses its command line before the system releases its locks.
+            service.wait_until(lambda: not lock.is_held(folder, TURN_LOCK), _STOP_TIMEOUT_MS)
             end_dead_turn(peer)
         for hooks in list_hooks(ServiceHooks):
             with suppress(SomaError):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import shutil
+import signal
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -18,7 +20,7 @@ from peer.service.scheduling import service
 from soma_protocol.errors import SomaError
 from tests.support import homes
 from tests.support.agent_machines import ADD, Machine, create_laptop
-from tests.support.polling import wait_until
+from tests.support.polling import pause, wait_until
 from tests.support.scheduler_tools import FakeSchedulerTools
 
 
@@ -235,3 +237,30 @@ def test_host_gets_the_only_job_and_removal_stops_a_running_turn(
     wait_until(lambda: not is_process_running(pid))
     wait_until(lambda: not is_process_running(runner_pid))
     assert not list(laptop.home.glob("peers/slow.*"))
+
+
+@pytest.mark.slow
+@pytest.mark.posix
+def test_uninstall_stops_the_command_of_a_turn_whose_lock_is_released_late(tmp_path: Path) -> None:
+    """A killed process leaves the list of processes before the system releases its locks."""
+    tools = FakeSchedulerTools(tmp_path / "tools")
+    tools.uninstall("systemctl")
+    search_path = os.pathsep.join([tools.environment["PATH"], os.defpath])
+    laptop = Machine(tmp_path, tools.environment | {"PATH": search_path, "LOGNAME": "kay"})
+    laptop("init", str(laptop.share), "--no-passphrase", "--every", "never")
+    script = "echo $$ $PPID > pid.new; mv pid.new pid; exec sleep 600"
+    laptop.warm = False
+    laptop(*ADD, "slow", "slow", "--run", script, "--yes")
+    laptop("send", "slow", "Wait.")
+    laptop("tick")
+    wait_until((tmp_path / "slow/pid").exists)
+    marks.set_mark(str(laptop.get_peer_dir("kay")), marks.SCHEDULED)
+    pid, runner_pid = map(int, (tmp_path / "slow/pid").read_text().split())
+    folder = str(laptop.get_peer_dir("slow"))
+    os.kill(runner_pid, signal.SIGKILL)
+    wait_until(lambda: not lock.is_held(folder, TURN_LOCK))
+    with ThreadPoolExecutor() as pool, lock.try_acquire(folder, TURN_LOCK):
+        removal = pool.submit(laptop, "uninstall", "--purge", "-y")
+        pause(4, "the command reaches the turn meanwhile")
+    removal.result()
+    assert not is_process_running(pid)
