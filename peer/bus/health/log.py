@@ -50,7 +50,8 @@ class PeerLog:
 
     def write(self, level: str, event: str, **fields: object) -> None:
         """Append an event with its fields at the level `info`, `warning` or `error`."""
-        if not self._folder:
+        # The last tick of a removed agent may end after its directory is deleted.
+        if not os.path.isdir(os.path.dirname(self._folder)):
             return
         time = format_log_time(self._clock.wall_ms())
         entry: LogEntry = {"time": time, "level": level, "event": event, "peer": self._peer}

@@ -201,3 +201,8 @@ def test_unwritable_log_raises_no_error(tmp_path: Path, monkeypatch: pytest.Monk
 
 def test_logging_without_directory_is_a_no_op() -> None:
     PeerLog(None, "core", FakeClock()).write("error", "failure")
+
+
+def test_log_does_not_bring_back_the_directory_of_a_removed_peer(tmp_path: Path) -> None:
+    PeerLog(str(tmp_path / "removed"), "core", FakeClock()).write("info", "tick")
+    assert not (tmp_path / "removed").exists()
