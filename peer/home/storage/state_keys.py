@@ -274,5 +274,6 @@ FORMER_DIRECTORY = KeyFamily(TextKey, "former_directory")  # It has an earlier v
 # Owned by peer.interfaces.web. Families are by the hash of a secret, and hold its expiry time.
 WEB_HOST = TextKey("web_host")
 WEB_ADDRESS = TextKey("web_address")
+WEB_SUBMISSIONS = TextKey("web_submissions")  # The IDs of the latest begun forms, with spaces.
 WEB_LOGIN = KeyFamily(IntKey, "web_login")
 WEB_SESSION = KeyFamily(IntKey, "web_session")

@@ -228,3 +228,18 @@ def test_form_id_depends_on_the_action_and_the_fixed_values() -> None:
     forms = [("halt", {}), ("halt", {"scope": "a"}), ("halt", {"scope": "b"}), ("resume", {})]
     ids = [make_form_id(words, fixed) for words, fixed in forms * 2]
     assert len(set(ids)) == len(forms)
+
+
+@pytest.mark.costly
+def test_retry_after_a_restart_is_repeated_only_by_a_second_press(cli: PeerCli) -> None:
+    def count_messages() -> int:
+        cli("tick", "--as", "core")
+        return cli("inbox", "--as", "core", "--all", "--json").stdout.count("Pay the invoice.")
+
+    form = {"form": "1", "to": "core", "text": "Pay the invoice."}
+    WebClient(cli).log_in().post("/run/send", 303, **form)
+    restarted = WebClient(cli).log_in()
+    assert "may already be done" in restarted.post("/run/send", 409, **form)
+    assert count_messages() == 1
+    restarted.post("/run/send", 303, **form)
+    assert count_messages() == 2

@@ -4,7 +4,8 @@ Every route takes a form with or without files. A failure is answered with a pag
 element `#form-error`, which the dashboard's script shows beside the field that it names.
 
 A *submission* is a form with its input. So an edited form is no repeat of an earlier one, and the
-permission to send a secret ends with an edit.
+permission to send a secret ends with an edit. The home records a submission before it runs, so that
+a restarted server does not repeat one whose reply was lost.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ import hashlib
 import json
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager, contextmanager, nullcontext
 from functools import partial
 from threading import Lock
 from urllib.parse import parse_qsl, urlencode
@@ -26,6 +27,7 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from peer.bus.mail.attachments import AttachmentSource, format_file_name
 from peer.home.clock import SystemEntropy
+from peer.home.storage.state_keys import WEB_SUBMISSIONS
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.forms.wording import ALLOW_SECRET, build_error_page, reword_result
 from peer.interfaces.web.models import (
@@ -89,11 +91,13 @@ class Submissions:
         allows_secrets = form.get(ALLOW_SECRET) == submission_id
         try:
             with self._lock, self._open_peer() as peer:
-                with peer.allow_secrets() if allows_secrets else nullcontext():
-                    result = self._results.get(submission_id) or handler(
-                        peer, form, **request.path_params
-                    )
+                result: FormResult | Page | None = self._results.get(submission_id)
+                if result is None:
+                    permission = peer.allow_secrets() if allows_secrets else nullcontext()
+                    with _record_attempt(peer, submission_id), permission:
+                        result = handler(peer, form, **request.path_params)
                 if isinstance(result, Page):
+                    _set_begun(peer, submission_id, is_begun=False)
                     return self._render(peer, result)
                 self._store(submission_id, result)
         except SomaError as error:
@@ -119,6 +123,36 @@ class Submissions:
     def _render(self, peer: Peer, page: Page, status_code: int = 200) -> Response:
         html = self._render_page(peer, lambda *_: page, PageRequest({}, {}))
         return HTMLResponse(html, status_code)
+
+
+@contextmanager
+def _record_attempt(peer: Peer, submission_id: str) -> Iterator[None]:
+    """Record a submission as begun, unless the block refuses it.
+
+    Raises:
+        SomaError: It has been begun before. The next attempt runs it.
+    """
+    try:
+        if submission_id in _list_begun(peer):
+            raise SomaError(
+                "this may already be done, because the dashboard has lost its first result",
+                "check the page, and press the button again only if it is not",
+            )
+        _set_begun(peer, submission_id, is_begun=True)
+        yield
+    except SomaError:
+        _set_begun(peer, submission_id, is_begun=False)
+        raise
+
+
+def _list_begun(peer: Peer) -> list[str]:
+    return (peer.home.state.get(WEB_SUBMISSIONS) or "").split()
+
+
+def _set_begun(peer: Peer, submission_id: str, *, is_begun: bool) -> None:
+    ids = [each for each in _list_begun(peer) if each != submission_id] + [submission_id] * is_begun
+    with peer.home.transaction():
+        peer.home.state.put(WEB_SUBMISSIONS, " ".join(ids[-_MAX_REMEMBERED_FORMS:]))
 
 
 def _hash_submission(path: str, form: UploadForm) -> str:

@@ -5,7 +5,7 @@
 // `data-confirm` asks first, and one with `data-native` is left to the browser.
 import { find, findAll, followForm, isEdited, listUnsentTexts, parsePage, showNotice, showStep } from "./page.js";
 
-const NO_REPLY = "The dashboard has not answered, so this may or may not have been done. If it has stopped, run “peer web”, and check the page before you try again.";
+const NO_REPLY = "The dashboard has not answered, so this may or may not have been done. If it has stopped, run “peer web”. Then try again.";
 const getDraftKey = (field) => `draft:${location.pathname}#${field.id}`;
 let errorCount = 0;
 
