@@ -204,8 +204,9 @@ def test_several_names_share_one_roster_or_none_is_admitted(agency: Agency) -> N
     for options in (first, ("--rekey",), ("one",)):
         agency.laptop(*admit, *options, code=2)
     assert list_members(agency) == set()
-    one, two = agency.laptop(*admit, *first, *second, "--json").json
-    assert (one["changed"], two["changed"], one["roster"]) == (True, True, two["roster"])
+    admissions = agency.laptop(*admit, *first, *second, "--json").json
+    assert [each["changed"] for each in admissions] == [True, True]
+    assert admissions[0]["roster"] == admissions[1]["roster"]
     assert list_members(agency) == {"one", "two"}
     assert list_open(agency.laptop) == []
 

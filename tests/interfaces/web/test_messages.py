@@ -115,7 +115,7 @@ def test_published_and_oddly_named_files_are_downloaded(cli: PeerCli) -> None:
     assert [web.client.get(path).content for path in paths] == list(files.values())
 
 
-def test_reply_goes_to_the_author_of_the_chosen_message_whoever_writes_later(cli: PeerCli) -> None:
+def test_reply_goes_to_the_chosen_author_despite_later_messages(cli: PeerCli) -> None:
     [asked] = cli("send", "all", "Who?", "--kind", "question", "--as", "kay", "--json").json["ids"]
     answers = []
     for name in ("core", "scout"):

@@ -59,7 +59,7 @@ def test_machines_are_shown_with_their_agents_and_guests_and_bridges_as_such(
     assert browser.console_messages == []
 
 
-def test_dead_machine_says_what_to_do_and_its_agents_are_unreachable(browser: Browser) -> None:
+def test_dead_machine_has_a_remedy_and_its_agents_are_unreachable(browser: Browser) -> None:
     browser.visit("/network#peer-builder")
     assert browser.read("h1") == "workshop is not responding."
     states = [read_state(browser, name) for name in ("workshop", "builder", "books")]
