@@ -14,13 +14,12 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Mapping
-from contextlib import AbstractContextManager, closing, suppress
+from contextlib import closing, suppress
 from typing import Any
 
 from peer.agents.bindings import update_bindings
 from peer.agents.call_archive import archive_calls
 from peer.agents.connections.doubt import begin_doubt
-from peer.agents.connections.kept_servers import stop_kept_servers
 from peer.agents.connections.states import reset_problems
 from peer.agents.definition.config import (
     AgentConfig,
@@ -39,12 +38,20 @@ from peer.agents.definition.directory import (
 from peer.agents.definition.document import Definition, build_definition
 from peer.agents.definition.editing import SPARE_FILE, keep_spare_definition
 from peer.agents.definition.paths import check_directory, check_unconfined_paths
+from peer.agents.identities import (
+    create_key,
+    delete_identity,
+    forget_standby,
+    get_agent_folder,
+    get_key_state,
+    lock_agents,
+)
 from peer.agents.peers import find_new_host
 from peer.agents.replication.copies import delete_copy, get_copy_folder, list_copy_names
 from peer.agents.replication.machines import list_other_machines
 from peer.agents.replication.send import withdraw_offers
 from peer.agents.routines.slots import sync_routines
-from peer.agents.runner.launcher import TURN_LOCK, end_dead_turn
+from peer.agents.runner.launcher import end_dead_turn
 from peer.agents.turns.causes import collect_causes, find_cause_message
 from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.store import TurnStore
@@ -53,7 +60,6 @@ from peer.bus.delivery import key_state
 from peer.bus.mail.sender import load_readable_head
 from peer.home import keys, lock, shared_folder
 from peer.home.agent_facts import (
-    HOST_FILE,
     find_host_folder,
     is_agent_home,
     list_agent_folders,
@@ -74,13 +80,12 @@ from peer.membership.join import (
 )
 from peer.membership.stewards.delegation import revoke_keys
 from peer.membership.stewards.signing import SigningSession
-from peer.platform.deletion import delete_tree
 from peer.trust.approvals.kinds import request_rule_update
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted, set_muted_in_agents
 from peer.trust.governance.refresh import refresh_documents
 from peer.trust.policy import may_inherit_agent
-from soma_protocol import limits, names
+from soma_protocol import names
 from soma_protocol.errors import (
     HumanNeededError,
     MissingError,
@@ -90,14 +95,13 @@ from soma_protocol.errors import (
     SomaError,
     UsageError,
 )
-from soma_protocol.governance.documents import Member, Roster
+from soma_protocol.governance.documents import Roster
 from soma_protocol.messages import Note
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import record, replace
 from soma_registry import layout, peer_folder
 
-_AGENTS_LOCK = "agents.lock"  # In the directory of a home's peers.
 _RESERVED_NAMES = frozenset((*PROGRAM_NAMES, TURN_PROGRAM, UNNAMED_AGENT, "all"))
 _STARTER_FILES = {
     "AGENTS.md": """\
@@ -233,24 +237,6 @@ def refresh_roster(host: LocalPeer) -> Roster:
     if roster is None:
         raise HumanNeededError("the network's roster cannot be read", "run `peer doctor`")
     return roster
-
-
-def lock_agents(host: LocalPeer) -> AbstractContextManager[None]:
-    """Return a context in which no other process adds or changes an agent of a home."""
-    return lock.wait_for_lock(os.path.dirname(host.folder or ""), _AGENTS_LOCK, lambda: None)
-
-
-def get_agent_folder(host: LocalPeer, name: str) -> str:
-    """Return the identity directory for a host's agent, which need not exist."""
-    assert host.folder is not None
-    home = paths.get_home_root(host.folder)
-    return paths.get_identity_dir(home, "peers", host.full_address(name), host.identity.network)
-
-
-def get_key_state(member: Member | None, folder: str) -> str | None:
-    """Return the state that a roster entry gives to the key of a local peer."""
-    states = [member.get_key_state(key) for key in keys.list_public_keys(folder)] if member else []
-    return "active" if "active" in states else next(filter(None, states), None)
 
 
 def may_replace_copies(plan: AgentPlan) -> bool:
@@ -430,13 +416,16 @@ def claim_shared_folder(host: LocalPeer, name: str) -> None:
     peer_folder.ensure_peer_folders(host.share, name)
 
 
-def join_agent(host: LocalPeer, name: str, fill_database: Callable[[Home], None]) -> None:
+def join_agent(
+    host: LocalPeer, name: str, fill_database: Callable[[Home], None], *, uses_spare: bool = False
+) -> None:
     """Write the agent's identity directory, and publish a card that the host has vouched for.
 
     Args:
         host: The peer that hosts it.
         name: Its name. A key that it has here is kept, unless that is no longer valid.
         fill_database: Called with its database before a new directory counts as a peer.
+        uses_spare: Whether to keep the key and the secrets that the host has as its standby.
 
     Raises:
         ShareError: The shared folder cannot be written.
@@ -448,17 +437,17 @@ def join_agent(host: LocalPeer, name: str, fill_database: Callable[[Home], None]
     is_complete = folder in list_agent_folders(host.folder)
     member = network.roster.get_member(name)
     # A revoked key cannot return, so the agent starts again as a new peer.
-    if not is_complete or get_key_state(member, folder) not in (None, "active"):
+    is_usable = is_complete and get_key_state(member, folder) not in ("retired", "compromised")
+    if not (is_usable or uses_spare):
         delete_identity(host, name)
-        paths.make_private_folder(folder)
-        paths.write_private(os.path.join(folder, HOST_FILE), os.path.basename(host.folder).encode())
-        keys.store_key(folder, host.entropy.random_bytes(limits.seed_bytes))
+        create_key(host, name)
     signer = keys.load_key(folder)
     with closing(create_database(folder, network, host.clock, host.entropy)) as database:
         fill_database(database)
         identity, _ = ensure_identity(home, network, host.entropy, for_link=False)
         voucher = (host.name, host.signer)
         register_peer(identity, database, network.share, signer, host.clock, host=voucher)
+    forget_standby(host, name)
     set_muted_in_agents(host.folder, list_muted(host.home))
     request_rule_update(host)
 
@@ -625,17 +614,3 @@ def _withdraw(agent: LocalPeer) -> None:
     elif get_key_state(authorization.find_member(agent.name), agent.folder or "") is None:
         with suppress(MissingError):
             agent.share.remove(layout.card_path(agent.name))
-
-
-def delete_identity(host: LocalPeer, name: str) -> None:
-    """Delete an agent's identity directory, once its last turn, tick and server have ended."""
-    assert host.folder is not None
-    folder = get_agent_folder(host, name)
-    archive_calls(host.folder, name, folder)  # A kill during the wait must not hide them.
-    delete_tree(os.path.join(folder, "identity.json"))  # No further tick can start.
-    for lock_name in (TURN_LOCK, lock.TICK_LOCK) if os.path.isdir(folder) else ():
-        with lock.wait_for_lock(folder, lock_name, lambda: None):
-            pass
-    stop_kept_servers(folder)
-    archive_calls(host.folder, name, folder)
-    delete_tree(folder)

@@ -28,6 +28,7 @@ from soma_protocol.governance.effective import (
     compute_effective_documents,
 )
 from soma_protocol.governance.pools import LeaseList, apply_leases
+from soma_protocol.governance.terms import Term, apply_terms, list_paired_keys, parse_term
 from soma_protocol.governance.tickets import Admission, apply_admissions, parse_admission
 from soma_protocol.governance.trust import (
     BODY_TYPES,
@@ -193,7 +194,7 @@ def summarize_documents(home: Home) -> list[DocumentSummary]:
 
 
 def load_signed_roster(home: Home, network: str, cluster: str) -> Roster | None:
-    """Return the roster of `load_effective_roster` without admissions and revocations."""
+    """Return the roster of `load_effective_roster` without admissions, terms and revocations."""
 
     def parse() -> Roster | None:
         stored = get_effective_document(home, network, ROSTER, cluster)
@@ -209,12 +210,19 @@ def load_admissions(home: Home, roster: Roster) -> list[Admission]:
     return [parse_admission(entry.data) for entry in stored]
 
 
+def load_terms(home: Home, roster: Roster) -> list[Term]:
+    """Return the highest stored term of each key that may sign terms in a signed roster."""
+    stored = home.documents.list_admissions(entry.key for entry in list_paired_keys(roster))
+    return [parse_term(entry.data) for entry in stored]
+
+
 def _load_roster(home: Home, trust: Trust, cluster: str) -> Roster | None:
-    """Parse a cluster's effective roster and apply admissions and revocations to it."""
+    """Parse a cluster's effective roster and apply admissions, terms and revocations to it."""
     roster = load_signed_roster(home, trust.network, cluster)
     if roster is None:
         return None
     roster = trust.resolve_location(apply_admissions(roster, load_admissions(home, roster), trust))
+    roster = apply_terms(roster, load_terms(home, roster), trust)
     return apply_revocations(trust, roster) if trust.revoked else roster
 
 

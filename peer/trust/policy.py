@@ -55,7 +55,7 @@ from peer.trust.governance.home_peers import find_home_peers
 from peer.trust.governance.muting import list_muted
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, NotFoundError, UsageError
-from soma_protocol.governance.documents import Member, Roster
+from soma_protocol.governance.documents import VALID_STATES, Member, Roster
 from soma_protocol.governance.pools import derive_worker_prefix
 from soma_protocol.names import get_worker_pool
 from soma_protocol.remote_text import RemoteText
@@ -68,7 +68,6 @@ if TYPE_CHECKING:
 
 WITHHELD_TEXT = "(from an untrusted peer; only the user can read it)"
 CURRENT_KEY: Final = "current"  # Stands for an author's key if the content has no signature.
-_VALID_KEY_STATES = ("active", "retired")
 
 
 class Party(Enum):
@@ -267,7 +266,7 @@ class Classifier:
         if cluster != self._cluster:
             return Party.LINKED
         member = self._find_member(name)
-        if key != CURRENT_KEY and not (member and member.get_key_state(key) in _VALID_KEY_STATES):
+        if key != CURRENT_KEY and not (member and member.get_key_state(key) in VALID_STATES):
             return Party.UNKNOWN
         if is_local_peer and key == CURRENT_KEY:
             return Party.OWN_AGENT if member and member.host else Party.OWNER
@@ -538,7 +537,7 @@ class Classifier:
         if is_local_peer or member is None:
             return is_local_peer
         if key is not None:
-            return member.get_key_state(key) in _VALID_KEY_STATES
+            return member.get_key_state(key) in VALID_STATES
         return not any(entry.state == "compromised" for entry in member.keys)
 
     def _relate_member(self, member: Member) -> Party:

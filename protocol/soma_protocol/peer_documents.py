@@ -150,6 +150,7 @@ class Card:
         compromised: True if the previous key may have been stolen (CARD-5).
         host: Set if the peer asks to join as an agent (CARD-6).
         predecessor: For an agent that moves, the latest key of its name (HOSTED-11).
+        is_spare: True if the key is to be the spare one of an agent, and `host` its standby.
     """
 
     type: Literal["soma/card/1"] = CARD
@@ -164,6 +165,7 @@ class Card:
     compromised: bool | None = None
     host: HostEndorsement | None = None
     predecessor: Key | None = None
+    is_spare: bool | None = None
 
 
 def endorse_agent(card: Card, host_name: str, host_signer: Signer) -> Card:

@@ -25,7 +25,7 @@ class Changes:
         marker: The content of `NETWORK.json`.
         pages: The names in the peer's inbox.
         documents: The paths of the steward documents that it lacks.
-        ticket_files: The names of all join requests and admissions, which stay once they are used.
+        ticket_files: The names of all join requests, admissions and terms, which stay once used.
         announcements: A token for each heartbeat that announces mail for it, or new feed pages.
     """
 
@@ -82,7 +82,9 @@ def detect_changes(
         for data in peer_folder.fetch_heartbeats(share, members, [None] * len(members))
         if isinstance(data, bytes)
     )
-    ticket_files = [*filter(layout.is_ticket_file, charter)]
+    ticket_files = [
+        name for name in charter if layout.is_ticket_file(name) or layout.parse_term_file_name(name)
+    ]
     return Changes(marker, pages, documents, ticket_files, [*filter(None, tokens)])
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from soma_protocol import limits
+from soma_protocol.errors import MissingError, ShareDeniedError, SpecialFileError
 from soma_protocol.records import NamedTuple
 from soma_registry import layout
 from soma_registry.drive.access import PREFETCH_WINDOW, get_drive
@@ -58,6 +59,17 @@ def list_inbox(
     names = share.list_names(folder, MAX_PAGES_PER_TICK, rank)
     pages = [page for name in names if (page := layout.parse_inbox_file_name(name)) is not None]
     return InboxListing(pages, page_count - len(pages), junk_count)
+
+
+def has_pages(share: Share, owner: str) -> bool:
+    """Return whether any peer's inbox has a file that is named like a page."""
+    try:
+        folder = layout.inbox_folder(owner)
+        return bool(
+            share.list_names(folder, 1, lambda name: b"" if is_message_file(name) else None)
+        )
+    except MissingError, ShareDeniedError, SpecialFileError:
+        return False
 
 
 def prefetch_inbox(share: Share, owner: str) -> None:

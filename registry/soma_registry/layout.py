@@ -3,6 +3,7 @@
     NETWORK.json                        the marker: root version 1, and the cluster as a hint
     charter/<n>.<type>.<hash8>.json     versioned steward documents: root, charter, roster
     charter/request.<ticket16>.<hash16>.json, admission.<ticket16>.<hash16>.json
+    charter/term.<key16>.<n>.<hash16>.json
     charter/<hash16>.key                the key to the texts of another cluster's document
     orders/<hash16>.json                halts and resumes
     peers/<name>/card.json, heartbeat.json
@@ -13,6 +14,7 @@
                  links/<cluster>.json, summaries.json
                  blobs/<sha256>
                  copies/<reader>/<agent>/manifest, <sha256>, watch, steps
+                 spares/<agent>.json
 
 A name that does not match its format exactly is ignored, which covers the conflict copies and
 temporary files of sync tools. Numbers are decimal without leading zeros. This module does no I/O.
@@ -42,6 +44,7 @@ _TYPES = "root|charter|roster|delegation"
 _DOCUMENT = LazyPattern(rf"({_NUMBER})\.({_TYPES})\.([0-9a-f]{{8}})\.json\Z")
 _REVOCATION = LazyPattern(r"revocation\.[0-9a-f]{16}\.json\Z")
 _TICKET_FILE = LazyPattern(r"(?:request|admission)(?:\.[0-9a-f]{16}){2}\.json\Z")
+_TERM_FILE = LazyPattern(rf"(term\.[0-9a-f]{{16}}\.)({_NUMBER})\.[0-9a-f]{{16}}\.json\Z")
 TicketFileKind = Literal["request", "admission"]
 _READ_PRIORITY = {"root": 0, "delegation": 1, "revocation": 2}
 _BLOB = LazyPattern(r"[0-9a-f]{64}\Z")
@@ -49,7 +52,7 @@ _ORDER = LazyPattern(r"[0-9a-f]{16}\.json\Z")
 PROBE_FILE = "canary"
 _PUBLIC = LazyPattern(
     rf"NETWORK\.json\Z|(?:{CHARTER}|{ORDERS})/"
-    rf"|{PEERS}/[^/]+/(?:(?:card\.json|heartbeat\.json|{PROBE_FILE})\Z|blobs/|copies/)"
+    rf"|{PEERS}/[^/]+/(?:(?:card\.json|heartbeat\.json|{PROBE_FILE})\Z|blobs/|copies/|spares/)"
 )
 
 
@@ -155,8 +158,8 @@ def is_document_file(name: str) -> bool:
     return _DOCUMENT.match(name) is not None or _REVOCATION.match(name) is not None
 
 
-def ticket_file_prefix(kind: TicketFileKind, ticket_key: str) -> str:
-    """Return the start of the file names of a ticket's requests or admissions."""
+def ticket_file_prefix(kind: Literal[TicketFileKind, "term"], ticket_key: str) -> str:
+    """Return the start of the file names of a ticket's requests or admissions, or a key's terms."""
     from hashlib import sha256
 
     return f"{kind}.{sha256(ticket_key.encode()).hexdigest()[:16]}."
@@ -172,6 +175,21 @@ def ticket_file_path(kind: TicketFileKind, ticket_key: str, data: bytes) -> str:
 def is_ticket_file(name: str) -> bool:
     """Return whether a file name in `charter/` is that of a join request or an admission."""
     return _TICKET_FILE.match(name) is not None
+
+
+def term_path(key: str, number: int, data: bytes) -> str:
+    """Return the path of a term, given its signer's public key, its number and its content."""
+    from hashlib import sha256
+
+    return (
+        f"{CHARTER}/{ticket_file_prefix('term', key)}{number}.{sha256(data).hexdigest()[:16]}.json"
+    )
+
+
+def parse_term_file_name(name: str) -> tuple[str, int] | None:
+    """Return the `ticket_file_prefix` and the number in a term's file name, or else None."""
+    match = _TERM_FILE.match(name)
+    return (match[1], int(match[2])) if match else None
 
 
 def is_order_file(name: str) -> bool:
@@ -192,6 +210,11 @@ def peer_folder(name: str) -> str:
 def card_path(name: str) -> str:
     """Return the path of a peer's card, its signed request to join the cluster."""
     return f"{PEERS}/{name}/card.json"
+
+
+def spare_card_path(machine: str, agent: str) -> str:
+    """Return the path of the card with which a machine asks to be an agent's standby."""
+    return f"{PEERS}/{machine}/spares/{agent}.json"
 
 
 def heartbeat_path(name: str) -> str:

@@ -1,4 +1,4 @@
-"""List, read and write join requests and admissions, without verifying them.
+"""List, read and write join requests, admissions and terms, without verifying them.
 
 A file is named after its ticket and its content. Two joiners therefore never overwrite each other,
 and the files of closed tickets are never read.
@@ -6,7 +6,7 @@ and the files of closed tickets are never read.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from soma_protocol import limits
@@ -35,6 +35,25 @@ def list_paths(
         if name.startswith(prefixes) and layout.is_ticket_file(name):
             return content_digest(f"{seed} {name}".encode())
         return None
+
+    names = share.list_names(layout.CHARTER, MAX_LISTED_FILES, rank)
+    return [f"{layout.CHARTER}/{name}" for name in names]
+
+
+def list_term_paths(share: Share, lowest: Mapping[str, int], seed: int = 0) -> list[str]:
+    """Return the paths of at most `MAX_LISTED_FILES` terms.
+
+    Args:
+        share: The shared folder.
+        lowest: The lowest wanted number, by the public key of each wanted signer.
+        seed: As for `list_paths`.
+    """
+    numbers = {layout.ticket_file_prefix("term", key): number for key, number in lowest.items()}
+
+    def rank(name: str) -> bytes | None:
+        prefix, number = layout.parse_term_file_name(name) or ("", 0)
+        is_wanted = prefix in numbers and number >= numbers[prefix]
+        return content_digest(f"{seed} {name}".encode()) if is_wanted else None
 
     names = share.list_names(layout.CHARTER, MAX_LISTED_FILES, rank)
     return [f"{layout.CHARTER}/{name}" for name in names]

@@ -432,12 +432,16 @@ def _freeze(value: Any) -> Any:
 
 def save_agent_config(home: Home, config: AgentConfig) -> None:
     """Store an agent's configuration. Requires a transaction."""
+    home.state.put(state_keys.AGENT_CONFIG, encode_agent_config(config))
+
+
+def encode_agent_config(config: AgentConfig) -> bytes:
+    """Return a configuration in the form that `decode_agent_config` reads."""
     derived = {  # The lower layers read these, and so need not interpret the options.
         "rights": [[right.kind.name, right.name, right.address] for right in config.list_rights()],
         "reads_linked_insights": config.reads_linked_insights,
     }
-    fields = dump_agent_config(config) | {"derived": derived}
-    home.state.put(state_keys.AGENT_CONFIG, canonical.encode(fields))
+    return canonical.encode(dump_agent_config(config) | {"derived": derived})
 
 
 def dump_agent_config(config: AgentConfig) -> dict[str, object]:

@@ -12,6 +12,7 @@ from typing import NoReturn
 
 from peer.agents.connections.absence import fetch_heartbeat
 from peer.agents.connections.doubt import begin_doubt
+from peer.agents.connections.states import SENDER_LOCK
 from peer.agents.connections.store import CallStore
 from peer.agents.hosting import claim_shared_folder
 from peer.agents.replication.copies import AgentCopy, find_copy, open_copy
@@ -40,6 +41,13 @@ _REMOTE_WAIT_MS = 120_000
 _POLL_INTERVAL_MS = 1_000
 
 
+def is_at_work(agent: LocalPeer) -> bool:
+    """Return whether an agent has a running turn, or a process that sends calls or checks."""
+    checks = [get_lock_name(routine.name) for routine in agent.home[RoutineStore].list_checked()]
+    is_locked = any(lock.is_held(agent.folder, name) for name in (*checks, SENDER_LOCK))
+    return is_locked or agent.home[TurnStore].get_running_turn() is not None
+
+
 def send_final_copy(agent: LocalPeer) -> None:
     """Mark a stopped agent's copy as final and publish it, unless a process is still at work.
 
@@ -47,12 +55,7 @@ def send_final_copy(agent: LocalPeer) -> None:
         SomaError: The copy cannot be published. It is then not final.
     """
     home = agent.home
-    checks = (get_lock_name(routine.name) for routine in home[RoutineStore].list_checked())
-    if (
-        home[TurnStore].get_running_turn()
-        or any(call.state == "sending" for call in home[CallStore].list_open())
-        or any(lock.is_held(agent.folder, name) for name in checks)
-    ):
+    if is_at_work(agent) or any(call.state == "sending" for call in home[CallStore].list_open()):
         send_copies(agent)  # The other machine sees that this one is alive.
         return
     send_copies(agent, rescan=True)  # The mark must never travel without the latest files.

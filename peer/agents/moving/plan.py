@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from contextlib import closing
 
-from peer.agents import hosting
+from peer.agents import hosting, identities
 from peer.agents.definition.config import AgentConfig, load_agent_config, save_agent_config
 from peer.agents.definition.declaration import AgentRequest
 from peer.agents.definition.document import rebuild_config
@@ -87,10 +87,10 @@ def is_restored(host: LocalPeer, member: Member, directory: str) -> bool:
         UsageError: The agent is here in another directory, or another peer has its name.
     """
     name = member.name
-    folder = hosting.get_agent_folder(host, name)
+    folder = identities.get_agent_folder(host, name)
     if not os.path.exists(os.path.join(folder, "identity.json")):
         return False
-    key_state = hosting.get_key_state(member, folder)
+    key_state = identities.get_key_state(member, folder)
     with closing(open_home_in(folder)) as home:
         predecessor = home.state.get(state_keys.PREDECESSOR_KEY)
         if folder not in list_agent_folders(host.folder) or not (key_state or predecessor):
@@ -108,7 +108,14 @@ def is_restored(host: LocalPeer, member: Member, directory: str) -> bool:
     return current == directory and (is_pending or key_state == "active")
 
 
-def plan_move(host: LocalPeer, member: Member, directory: str, request_id: str = "") -> MovePlan:
+def plan_move(
+    host: LocalPeer,
+    member: Member,
+    directory: str,
+    request_id: str = "",
+    *,
+    compares_files: bool = True,
+) -> MovePlan:
     """Check the move of an agent into a directory, from the copy that `host` holds now.
 
     Args:
@@ -116,6 +123,7 @@ def plan_move(host: LocalPeer, member: Member, directory: str, request_id: str =
         member: The result of `find_movable_agent`.
         directory: An absolute path without links, which need not exist.
         request_id: The result of `request_handover`, without which no copy is final.
+        compares_files: Whether to find the conflicts, which takes reading all files.
 
     Raises:
         NotFoundError: The machine has no copy.
@@ -128,7 +136,7 @@ def plan_move(host: LocalPeer, member: Member, directory: str, request_id: str =
             f"run `peer tick --all` on {member.host} or another of your machines, and repeat this",
         )
     check_directory(host, name, directory)
-    conflicts = files.list_conflicts(copy, directory)
+    conflicts = files.list_conflicts(copy, directory) if compares_files else []
     if conflicts and directory not in _list_former_directories(host, name):
         raise UsageError(
             f"the move would replace {format_count(len(conflicts), 'file')} in {directory}, such "
@@ -143,8 +151,7 @@ def plan_move(host: LocalPeer, member: Member, directory: str, request_id: str =
             agent.home.state.get(state_keys.AGENT_DEFINITION) or b"",
             lambda path: _is_copied(copy, directory, path),
         )
-        approved_grants = _list_inherited_grants(agent, config)
-    paths = transfer.list_paths(copy.folder, copy.commit) if copy.commit else []
+        approved_grants = list_inherited_grants(agent, config)
     return MovePlan(
         request=request,
         member=member,
@@ -152,14 +159,19 @@ def plan_move(host: LocalPeer, member: Member, directory: str, request_id: str =
         is_final=is_final(copy, member, request_id),
         config=config,
         approved_grants=approved_grants,
-        self_running=select_self_running(paths),
+        self_running=list_self_running(copy),
         problems=problems,
         conflicts=conflicts,
         backup_directory=files.choose_backup_directory(directory),
     )
 
 
-def _list_inherited_grants(agent: LocalPeer, config: AgentConfig) -> list[str]:
+def list_self_running(copy: AgentCopy) -> list[str]:
+    """Return the relative paths of a copy's files that the user's programs would run unasked."""
+    return select_self_running(transfer.list_paths(copy.folder, copy.commit) if copy.commit else [])
+
+
+def list_inherited_grants(agent: LocalPeer, config: AgentConfig) -> list[str]:
     """Describe the approvals and mutes in a copy that will be in effect under a configuration."""
     with agent.home.transaction(durable=False):
         previous = load_agent_config(agent.home)
@@ -188,7 +200,7 @@ def _is_copied(copy: AgentCopy, directory: str, path: str) -> bool:
 def _list_former_directories(host: LocalPeer, name: str) -> list[str | None]:
     """Return the directories in which the agent has worked here, or into which a move has begun."""
     directories = [host.home.state.get(state_keys.FORMER_DIRECTORY[name])]
-    folder = hosting.get_agent_folder(host, name)
+    folder = identities.get_agent_folder(host, name)
     if folder in list_agent_folders(host.folder):
         with closing(open_home_in(folder)) as home:
             directories += [get_agent_directory(home)] if is_agent_home(home) else []

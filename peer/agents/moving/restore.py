@@ -1,7 +1,8 @@
-"""Create an agent from its copy, under a new key.
+"""Create an agent from its copy, under a new key or its spare one.
 
 The files are written first. The database is then filled in one transaction, before the identity
-directory counts as a peer, so a kill leaves either the whole agent or none.
+directory counts as a peer, so a kill leaves either the whole agent or none. A spare key signs its
+term just before that moment, so that an earlier failure leaves the agent with its host.
 """
 
 from __future__ import annotations
@@ -9,8 +10,9 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 
-from peer.agents import hosting
+from peer.agents import hosting, identities
 from peer.agents.connections.doubt import begin_doubt
 from peer.agents.connections.states import save_call
 from peer.agents.connections.store import CallStore
@@ -24,6 +26,7 @@ from peer.agents.routines.folders import list_folder
 from peer.agents.routines.runs import list_open_runs
 from peer.agents.routines.store import RoutineStore
 from peer.agents.runner.launcher import end_dead_turn
+from peer.agents.standby_record import Standby, find_live_standby, save_standby
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore
 from peer.bus.delivery.hooks import ITEM_RECEIVERS
@@ -38,8 +41,11 @@ from peer.home.storage.mail.blobs import BLOB_FOLDER, FolderBlobStore
 from peer.home.storage.mail.lasting import LASTING_KINDS
 from peer.home.storage.mail.resending import ResendStore
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.terms import store_term, sync_terms
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.governance.terms import Term
+from soma_protocol.governance.verify_tickets import sign_term
 from soma_protocol.messages import KNOWLEDGE_KINDS
 from soma_protocol.page import ALL, RESTRICTED
 from soma_protocol.records import replace
@@ -49,7 +55,7 @@ SENDER_TIMEOUT_MS = DAY_MS  # An inherited request waits this long for its sende
 
 
 def restore_agent(host: LocalPeer, confirmed: MovePlan, request_id: str) -> MovePlan:
-    """Write an agent's files and identity from the latest copy, and let it ask to join.
+    """Write an agent's files and identity from the latest copy, and let it join or take over.
 
     Args:
         host: The machine that takes over.
@@ -64,7 +70,7 @@ def restore_agent(host: LocalPeer, confirmed: MovePlan, request_id: str) -> Move
     """
     assert host.folder is not None
     name, directory = confirmed.member.name, confirmed.config.directory
-    with hosting.lock_agents(host), lock.wait_for_lock(host.folder, COPIES_LOCK, lambda: None):
+    with identities.lock_agents(host), lock.wait_for_lock(host.folder, COPIES_LOCK, lambda: None):
         member = find_movable_agent(host, name)
         if is_restored(host, member, directory):
             return confirmed
@@ -77,16 +83,24 @@ def restore_agent(host: LocalPeer, confirmed: MovePlan, request_id: str) -> Move
             )
         with host.home.transaction():
             host.home.state.put(state_keys.FORMER_DIRECTORY[name], directory)
-        hosting.delete_identity(host, name)
+        standby = find_live_standby(host, member)
+        if standby:
+            hosting.claim_shared_folder(host, name)
+            identities.clear_identity(host, name)
+        else:
+            identities.delete_identity(host, name)
         files.write_files(plan.copy, directory, plan.conflicts, plan.backup_directory)
-        hosting.join_agent(host, name, lambda database: _fill_home(host, plan, database))
+        fill_home = partial(_fill_home, host, plan, standby)
+        hosting.join_agent(host, name, fill_home, uses_spare=standby is not None)
+    if standby:
+        sync_terms(host)
     return plan
 
 
 @contextmanager
 def trust_handover(host: LocalPeer, name: str) -> Iterator[None]:
     """Spare an agent's work from doubt if the block admits it, just after its final copy."""
-    folder = hosting.get_agent_folder(host, name)
+    folder = identities.get_agent_folder(host, name)
     with lock.wait_for_lock(folder, lock.TICK_LOCK, lambda: None):
         yield
         with closing(open_home_in(folder)) as home, home.transaction():
@@ -95,7 +109,7 @@ def trust_handover(host: LocalPeer, name: str) -> Iterator[None]:
 
 def _clean_up_former_turn(host: LocalPeer, name: str) -> None:
     """End a turn that died here before the agent moved away, while its records still exist."""
-    folder = hosting.get_agent_folder(host, name)
+    folder = identities.get_agent_folder(host, name)
     if folder in list_agent_folders(host.folder):
         with suppress(HomeError):  # The move replaces a damaged home.
             former = hosting.open_agent(host, folder)
@@ -107,9 +121,9 @@ def _get_terms(plan: MovePlan) -> tuple[object, ...]:
     return plan.config, plan.approved_grants, plan.self_running, plan.member.keys[-1].key
 
 
-def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
+def _fill_home(host: LocalPeer, plan: MovePlan, standby: Standby | None, database: Home) -> None:
     copy = plan.copy
-    folder = hosting.get_agent_folder(host, copy.name)
+    folder = identities.get_agent_folder(host, copy.name)
     signer = keys.load_key(folder)
     identity = replace(host.identity, name=copy.name, key=signer.key)
     agent = LocalPeer(identity, database, host.raw_share, signer, host.clock, host.entropy, folder)
@@ -119,7 +133,6 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
     with keep_spare_definition(database), database.transaction():
         restore_rows(copy, database)
         save_agent_config(database, plan.config)
-        database.state.put(state_keys.PREDECESSOR_KEY, plan.member.keys[-1].key)
         database.state.delete(state_keys.IS_HANDED_OVER)
         # The first tick then withdraws the files that the old key has offered to this machine.
         database.state.put(state_keys.COPY_OFFER[f"{host.name}/{copy.name}"], b"")
@@ -131,7 +144,10 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
         # The conversations of engines and the approvals stay on the old machine.
         database.db.write("UPDATE turn SET sessions = '{}'")
         database.db.write("UPDATE call SET is_announced = 0 WHERE state IN ('held', 'unknown')")
-        database.state.put(state_keys.DOUBT_AWAITS_ADMISSION, host.clock.wall_ms())
+        if standby is None:
+            database.state.put(state_keys.PREDECESSOR_KEY, plan.member.keys[-1].key)
+            database.state.put(state_keys.DOUBT_AWAITS_ADMISSION, host.clock.wall_ms())
+        _record_rivals(agent, host, plan, has_spare=standby is not None)
         if not plan.is_final:
             _end_lost_turn(agent)
             begin_doubt(database, host.clock.wall_ms())
@@ -139,6 +155,38 @@ def _fill_home(host: LocalPeer, plan: MovePlan, database: Home) -> None:
     definition = database.state.get(state_keys.AGENT_DEFINITION)
     if definition and not os.path.lexists(os.path.join(plan.config.directory, DEFINITION_FILE)):
         write_definition(plan.config.directory, definition)
+    if standby is not None:
+        _sign_term(host, agent, plan, standby)
+
+
+def _record_rivals(agent: LocalPeer, host: LocalPeer, plan: MovePlan, *, has_spare: bool) -> None:
+    """Record the other machines that may still run an agent (STANDBY-5)."""
+    state, member = agent.home.state, plan.member
+    rivals = {*(state.get(state_keys.RIVAL_HOSTS) or "").split()}
+    if host.name in rivals:  # The copy lacks the calls that this machine has made meanwhile.
+        begin_doubt(agent.home, host.clock.wall_ms())
+    if has_spare and not plan.is_final:
+        rivals.update(entry.host or member.host for entry in member.live_keys)
+    state.put(state_keys.RIVAL_HOSTS, " ".join(sorted(rivals - {host.name})) or None)
+
+
+def _sign_term(host: LocalPeer, agent: LocalPeer, plan: MovePlan, standby: Standby) -> None:
+    """Make an agent's spare key the active one, in its own home and in that of its host."""
+    now_ms = host.clock.wall_ms()
+    term = Term(
+        network=host.identity.network,
+        agent=agent.name,
+        key=agent.signer.key,
+        number=plan.member.term + 1,
+        at=now_ms,
+        copy_at=plan.copy.taken_at,
+    )
+    data = sign_term(term, agent.signer)
+    with agent.home.transaction():
+        store_term(agent.home, term, data, now_ms)
+    with host.home.transaction():
+        store_term(host.home, term, data, now_ms)
+        save_standby(host, replace(standby, signed_term=term.number))
 
 
 def _end_lost_turn(agent: LocalPeer) -> None:

@@ -16,6 +16,8 @@ from peer.agents.replication.channel import STEPS_FILE, Channel, is_complete
 from peer.agents.replication.copies import (
     COPIES_LOCK,
     AgentCopy,
+    find_copy,
+    get_copy_folder,
     list_copy_names,
     load_description,
     open_copy,
@@ -24,7 +26,7 @@ from peer.agents.replication.copies import (
 from peer.agents.replication.machines import get_active_key, list_other_machines
 from peer.agents.replication.rows import RowStore
 from peer.agents.replication.status import MAX_FILE_BYTES, find_current_copy
-from peer.agents.replication.updates import Checkpoint, encode_update
+from peer.agents.replication.updates import Checkpoint, apply_update, encode_update
 from peer.agents.snapshots import transfer
 from peer.agents.turns.store import TurnStore
 from peer.home import lock
@@ -108,7 +110,7 @@ def _send_version(agent: LocalPeer, machines: Sequence[Member], *, rescan: bool)
         errors.append(error)
         commit, size_bytes = (previous.commit, previous.size_bytes) if previous else ("", 0)
         files = transfer.FileExport(commit, size_bytes, {"the latest files": str(error)})
-    draft = _describe_agent(agent, machines, files)
+    draft = _describe_agent(agent, machines, files, get_authorization(agent).get_host(agent.name))
     problem = _clean_text(str(errors[0])) if errors else ""
     copy = _record_version(agent, replace(draft, problem=problem), previous)
     offers = {}
@@ -155,11 +157,10 @@ def _export_files(agent: LocalPeer, *, rescan: bool) -> transfer.FileExport:
 
 
 def _describe_agent(
-    agent: LocalPeer, machines: Sequence[Member], files: transfer.FileExport
+    agent: LocalPeer, machines: Sequence[Member], files: transfer.FileExport, host_name: str
 ) -> AgentCopy:
     """Describe an agent as it is now, without a version and a time."""
-    authorization = get_authorization(agent)
-    host = authorization.find_member(authorization.get_host(agent.name))
+    host = get_authorization(agent).find_member(host_name)
     assert host is not None
     omitted = dict(files.omitted)
     attachments = set()
@@ -205,6 +206,29 @@ def _record_version(agent: LocalPeer, draft: AgentCopy, previous: AgentCopy | No
             home[RowStore].start_tracking()
         copy = replace(draft, version=home[RowStore].add_version(), taken_at=agent.clock.wall_ms())
         home.state.put(state_keys.AGENT_COPY, copy.encode())
+    return copy
+
+
+def keep_own_copy(host: LocalPeer, agent: LocalPeer) -> AgentCopy:
+    """Make a stopped agent's state the copy of its own machine, unless that has a later key's.
+
+    Raises:
+        SomaError: The copy cannot be written.
+    """
+    assert host.folder is not None
+    with lock.wait_for_lock(host.folder, COPIES_LOCK, lambda: None):
+        copy = find_copy(host, agent.name)
+        if not (copy and agent.home.state.epoch in copy.earlier_epochs):
+            try:
+                files = _export_files(agent, rescan=True)
+            except SomaError as error:  # They stay in its directory.
+                files = transfer.FileExport("", 0, {"the latest files": str(error)})
+            draft = _describe_agent(agent, list_other_machines(host), files, host.name)
+            version = _record_version(agent, draft, load_description(agent.home))
+            payload = encode_update(agent.home, version, Checkpoint())
+            apply_update(get_copy_folder(host, agent.name), payload, is_complete=True)
+            copy = find_copy(host, agent.name)
+    assert copy is not None
     return copy
 
 

@@ -56,7 +56,8 @@ def find_current_copy(host: LocalPeer, name: str) -> AgentCopy | None:
     """Return a machine's copy of an agent, unless another agent has taken its name since."""
     member = get_authorization(host).find_member(name)
     copy = find_copy(host, name) if member else None
-    is_replaced = member and copy and member.active and member.get_key_state(copy.key) != "active"
+    live_keys = [entry.key for entry in member.live_keys] if member else []
+    is_replaced = copy and live_keys and copy.key not in live_keys
     return None if is_replaced else copy
 
 

@@ -12,11 +12,15 @@ from peer.trust.governance.authorization import get_authorization
 
 
 def describe_holder(peer: LocalPeer, address: str) -> str | None:
-    """Return an agent's active key, a space and its host, or None for any other address."""
+    """Return an agent's active key, its host and any term as words, or None for another address.
+
+    With the term, a peer that has missed a takeover and the return still notices them.
+    """
     member = get_authorization(peer).find_member(peer.short_name(address))
     if member is None or not (member.host and member.active):
         return None
-    return next(f"{entry.key} {member.host}" for entry in member.keys if entry.state == "active")
+    entry = next(entry for entry in member.keys if entry.state == "active")
+    return f"{entry.key} {member.host} {entry.term or ''}".strip()
 
 
 def record_holder(peer: LocalPeer, address: str) -> None:

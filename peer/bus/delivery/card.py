@@ -48,6 +48,8 @@ def build_card(
     previous_signer: Signer | None,
     host: tuple[str, Signer] | None = None,
     predecessor: str | None = None,
+    *,
+    is_spare: bool = False,
 ) -> bytes:
     """Return an identity's card: the signed name and public keys that a steward admits.
 
@@ -58,6 +60,7 @@ def build_card(
         previous_signer: The key that `signer` replaces, which signs the succession, or None.
         host: For an agent, the name and the key of the peer that vouches for it.
         predecessor: For an agent that moves, the key that it replaces.
+        is_spare: Whether the key is to be an agent's spare.
     """
     from soma_protocol.file_encryption import derive_decryption_key
 
@@ -70,6 +73,7 @@ def build_card(
         encryption=derive_decryption_key(signer).key,
         compromised=isinstance(signer, RecoverySigner) or None,
         predecessor=predecessor,
+        is_spare=is_spare or None,
     )
     if previous_signer is not None:
         card = sign_succession(card, previous_signer)

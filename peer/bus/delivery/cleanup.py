@@ -28,6 +28,7 @@ from soma_protocol.errors import (
     UnknownKeyError,
 )
 from soma_protocol.file_encryption import read_key_id
+from soma_protocol.governance.documents import SUPERSEDED_STATES
 from soma_protocol.page import (
     ALL,
     Page,
@@ -148,7 +149,7 @@ def _may_be_own_key(peer: LocalPeer, recipient: str | None, path: str, data: byt
     return member is not None and any(
         canonical.decode_base64(key.encryption, limits.key_bytes) in read_key_id(data)
         for key in member.keys
-        if key.state == "retired" and key.encryption
+        if key.state in SUPERSEDED_STATES and key.encryption
     )
 
 

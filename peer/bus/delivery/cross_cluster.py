@@ -43,6 +43,7 @@ from peer.trust.governance.remote_members import (
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.file_encryption import derive_decryption_key
+from soma_protocol.governance.documents import VALID_STATES
 from soma_protocol.messages import Attachment, EncryptedMail, Item, ItemHead, Relay, build_item
 from soma_protocol.page import Page
 from soma_protocol.peer_documents import find_predecessor_key
@@ -349,7 +350,7 @@ def _verify_remote_key(peer: LocalPeer, mail: RelayedMail, bridge: str) -> bool:
         for key in (mail.card.key, find_predecessor_key(mail.card))
         if member and key
     ]
-    if next(filter(None, states), None) not in ("active", "retired"):
+    if next(filter(None, states), None) not in VALID_STATES:
         fix = describe_missing_root(peer, bridge) or "ask that peer's owner to check its key"
         raise RuleError("LINK-14", f"the signing key is not a known key of {address}; {fix}")
     return states[0] == "active"

@@ -40,7 +40,7 @@ from soma_protocol import canonical, wire
 from soma_protocol.encrypted_fields import decrypt_heartbeat, read_heartbeat_key_id
 from soma_protocol.errors import MissingError, RuleError, ShareError
 from soma_protocol.failure_detector import classify_liveness, update_mean_interval
-from soma_protocol.governance.documents import ORDER, Member
+from soma_protocol.governance.documents import ORDER, SUPERSEDED_STATES, Member
 from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL, Stream
 from soma_protocol.peer_documents import LIFECYCLES, Heartbeat, verify_heartbeat
@@ -212,8 +212,8 @@ def _verify_heartbeat(
     try:
         heartbeat = validate_sections(verify_heartbeat(data, peer.identity.network, address))
         state = member.get_key_state(heartbeat.key)
-        if state == "retired":
-            return None  # It predates a key rotation, so it is merely stale.
+        if state in SUPERSEDED_STATES:
+            return None  # It predates a key rotation or a takeover, so it is merely stale.
         if state != "active":
             raise RuleError(
                 "HB-4", f"the signing key is not an active key of {address} in the roster"

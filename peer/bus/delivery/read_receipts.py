@@ -28,6 +28,7 @@ from soma_protocol.errors import (
     UndecryptableError,
     UnknownKeyError,
 )
+from soma_protocol.governance.documents import VALID_STATES
 from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
@@ -104,11 +105,11 @@ def _uses_retired_key(peer: LocalPeer, recipient: str, receipt: Receipt) -> bool
     if member is None and get_worker_pool(recipient):
         return True  # A worker leaves the roster before its files are deleted.
     state = None if member is None else member.get_key_state(receipt.key)
-    if state not in ("active", "retired"):
+    if state not in VALID_STATES:
         raise RuleError(
             "RCPT-4", f"the signing key is not a valid key of {receipt.reader} in the roster"
         )
-    return state == "retired"
+    return state != "active"
 
 
 def _quarantine_receipt(

@@ -21,6 +21,7 @@ from peer.trust.governance.escalations import compose_automatic
 from peer.trust.policy import may_inherit_agent
 from soma_protocol import limits
 from soma_protocol.errors import RuleError, ShareError
+from soma_protocol.governance.documents import SUPERSEDED_STATES
 from soma_protocol.messages import Handled
 from soma_protocol.peer_documents import Receipt, verify_receipt
 from soma_registry import inbox, outbox, peer_folder
@@ -38,7 +39,7 @@ def resend_unhandled(peer: LocalPeer, address: str) -> None:
     home, name = peer.home, peer.short_name(address)
     authorization = get_authorization(peer)
     assert authorization.roster is not None
-    key, host = (home.state.get(state_keys.AGENT_HOLDER[address]) or "").split()
+    key, host, *_ = (home.state.get(state_keys.AGENT_HOLDER[address]) or "").split()
     receipt = _fetch_last_receipt(peer, name, key)
     _remove_open_pages(peer, address)
     now_ms = peer.clock.wall_ms()
@@ -88,7 +89,7 @@ def _remove_open_pages(peer: LocalPeer, address: str) -> None:
 def _fetch_last_receipt(peer: LocalPeer, name: str, key: str) -> Receipt | None:
     """Return the receipt of an agent's earlier key, unless that key may have been stolen."""
     member = get_authorization(peer).find_member(name)
-    if member is None or member.get_key_state(key) != "retired":
+    if member is None or member.get_key_state(key) not in SUPERSEDED_STATES:
         return None
     data = peer_folder.try_read_receipt(peer.share, name, peer.identity.cluster, peer.name)
     with suppress(RuleError):

@@ -264,11 +264,11 @@ def list_confirmed_deaths(peer: LocalPeer) -> set[str]:
     return {
         problem.subject
         for problem in peer.home.problems.list_open("dead_peer")
-        if checked_ms - min(problem.since_ms, _find_return_ms(peer)) >= CATCH_UP_MS
+        if checked_ms - min(problem.since_ms, find_return_ms(peer)) >= CATCH_UP_MS
     }
 
 
-def _find_return_ms(peer: LocalPeer) -> int:
+def find_return_ms(peer: LocalPeer) -> int:
     """Return the time since which this machine has been running, and has had the shared folder."""
     outages = [problem for problem in peer.home.problems.list_since(0) if problem.kind == "outage"]
     ends_ms = [outage.resolved_at or peer.clock.wall_ms() for outage in outages]

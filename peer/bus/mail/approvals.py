@@ -38,6 +38,7 @@ from peer.trust.approvals.kinds import (
     REMOTE_KIND,
     REPORT_KIND,
     RULE_KIND,
+    TAKEOVER_KIND,
     TEAM_KIND,
     UNUSED_KIND,
     ApprovalKind,
@@ -139,6 +140,10 @@ class RemoteApprovals(ApprovalKind):
             return False
         if kind == RULE_KIND:
             return _is_hosted_by(self.peer, agent, host)
+        if kind == TAKEOVER_KIND:
+            member = get_authorization(self.peer).find_member(agent)
+            entries = member.live_keys if member else ()
+            return any(host == (entry.host or member.host) for entry in entries if member)
         if kind == ADMISSION_KIND:
             return not is_in_roster(self.peer, copy, agent, host)
         # A moved agent's new host asks again. A sender can be on any machine.

@@ -430,7 +430,7 @@ class Mailbox:
                 for entry in member["keys"]:
                     self._key_states[address, entry["key"]] = entry.get("state", "active")
         state = self._key_states.get((author, key or ""), "unknown")
-        return "admitted" if state == "active" else state
+        return {"active": "admitted", "spare": "retired"}.get(state, state)
 
 
 def _find_host(roles: Row, name: str) -> str:

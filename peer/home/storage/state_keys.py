@@ -264,9 +264,11 @@ LAST_INHERITED_ROW_ID = IntKey("last_inherited_row_id")  # Of the items that cam
 PREDECESSOR_KEY = TextKey("predecessor_key")  # The key that a moved agent replaces.
 DOUBT_UNTIL = IntKey("doubt_until")  # Records of the work before this time may be lost.
 CALLS_LOST_UNTIL = IntKey("calls_lost_until")  # The same, except for a move that was handed over.
+RIVAL_HOSTS = TextKey("rival_hosts")  # The machines that may still run the agent, as words.
 DOUBT_AWAITS_ADMISSION = IntKey("doubt_awaits_admission")  # The time of an unfinished move.
 PREDECESSOR_REMOVED_AT = IntKey("predecessor_removed_at")
 AGENT_REMOVAL = KeyFamily(TextKey, "agent_removal")  # The removed key, a space and the time.
+STANDBY = KeyFamily(BytesKey, "standby")  # See `peer.agents.standby_record`.
 FORMER_DIRECTORY = KeyFamily(TextKey, "former_directory")  # It has an earlier version's files.
 
 # Owned by peer.interfaces.views.

@@ -14,19 +14,23 @@ from peer.agents.hosting import (
     AgentRemoval,
     check_unchanged,
     delete_agent,
-    get_agent_folder,
     join_agent,
-    lock_agents,
     open_agent,
     store_agent,
 )
+from peer.agents.identities import get_agent_folder, lock_agents
+from peer.agents.moving.plan import MovePlan
 from peer.agents.moving.restore import trust_handover
 from peer.agents.replication.receive import delete_used_copies
+from peer.agents.standby.preparation import prepare_standby
+from peer.agents.standby.readiness import check_standby
+from peer.agents.standby_record import Standby
 from peer.home import lock, marks
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule
 from peer.home.storage import paths
 from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.describe import format_key_fingerprint
 from peer.membership.stewards.signing import SigningSession
 from peer.service.scheduling import install
 from peer.service.scheduling.demand import update_service_demand
@@ -35,6 +39,7 @@ from peer.service.tick.hosts import tick_peer
 from peer.service.tick.receiving import fetch_presence
 from peer.trust.approvals.kinds import request_rule_update, require_approval
 from peer.trust.approvals.store import Approval
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record, replace
@@ -125,9 +130,39 @@ def finish_move(
     return added
 
 
-def _admit_agent(signing: SigningSession, name: str) -> None:
+def add_standby(
+    host: LocalPeer, plan: MovePlan, signing: SigningSession | None
+) -> tuple[Standby, AddedAgent]:
+    """Make a machine the standby of an agent, and keep its job and service running. Idempotent.
+
+    Args:
+        host: The machine.
+        plan: The move that the user has confirmed.
+        signing: A steward's session, or None if the home has no such key.
+
+    Raises:
+        SomaError: The shared folder cannot be written, or the spare key is refused.
+    """
+    name = plan.member.name
+    standby = prepare_standby(host, plan)
+    schedule, warnings = _schedule_host(host)
+    fingerprint = format_key_fingerprint(standby.key)
+    if signing is not None and plan.member.get_key_state(standby.key) is None:
+        _admit_agent(signing, name, fingerprint)
+    _update_host(host)
+    tick_peer(host)
+    member = get_authorization(host).find_member(name)
+    assert member is not None
+    command = f"peer member admit {name} --fingerprint {fingerprint}"
+    admit_command = None if member.get_key_state(standby.key) else command
+    return check_standby(host, member, standby), AddedAgent(
+        admit_command, [], schedule, warnings, None
+    )
+
+
+def _admit_agent(signing: SigningSession, name: str, fingerprint: str | None = None) -> None:
     signing.retry_on_conflict(
-        lambda: admit_peer(signing, name, None, reuse=False, confirm=lambda _: False)
+        lambda: admit_peer(signing, name, fingerprint, reuse=False, confirm=lambda _: False)
     )
 
 

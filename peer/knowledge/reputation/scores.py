@@ -42,7 +42,7 @@ from peer.knowledge.reputation.evidence import (
 from peer.knowledge.storage.graph import KnowledgeStore, OpinionRecord
 from peer.trust.governance.muting import list_muted
 from peer.trust.policy import Action, Classifier
-from soma_protocol.governance.documents import ROOT, Member, Roster
+from soma_protocol.governance.documents import ROOT, VALID_STATES, Member, Roster
 from soma_protocol.messages import Answer
 from soma_protocol.records import replace
 from soma_protocol.reputation import Reputation, is_discredited, score_stances
@@ -244,7 +244,7 @@ class _Ledger:
             for result in hooks.list_results(self.home)
             if (member := self._find_member(result.worker)) is None
             or not member.reuse_count
-            or member.get_key_state(result.key or "") in ("active", "retired")
+            or member.get_key_state(result.key or "") in VALID_STATES
         ]
 
     @cached_property

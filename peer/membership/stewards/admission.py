@@ -18,6 +18,7 @@ from peer.membership.stewards.signing import (
     SigningSession,
     get_roster_and_draft,
 )
+from peer.membership.stewards.spare_keys import add_spare_key, list_spare_cards
 from peer.platform.shell import quote_argument
 from peer.trust.policy import may_inherit_agent
 from soma_protocol import limits, names
@@ -109,6 +110,23 @@ def _find_card(signing: SigningSession, name: str, member: Member | None) -> Car
     return Card(network=steward.network, name=name, cluster=steward.cluster, key=key, at=0)
 
 
+def _choose_card(
+    signing: SigningSession, roster: Roster, member: Member | None, request: AdmissionRequest
+) -> Card:
+    """Return the card that a request means: the peer's own, or that of an agent's spare key."""
+    is_key_change = request.reuse or request.rekey or request.compromised
+    card = _find_card(signing, request.name, None if is_key_change else member)
+    if member is None or is_key_change:
+        return card
+    spares = list_spare_cards(signing.share, roster, member)
+    cards = [*spares, card] if member.get_key_state(card.key) else [card, *spares]
+    if fingerprint := request.fingerprint:
+        cards.sort(
+            key=lambda each: not is_same_fingerprint(fingerprint, format_key_fingerprint(each.key))
+        )
+    return cards[0]
+
+
 def admit_peer(
     signing: SigningSession,
     name: str,
@@ -191,9 +209,9 @@ def _plan_admission(
 ) -> dict[str, Member]:
     """Check one request, and return the roster entries that it changes."""
     name, expected_fingerprint = request.name, request.fingerprint
-    reuse, rekey, compromised = request.reuse, request.rekey, request.compromised
+    reuse, compromised = request.reuse, request.compromised
     member = get_valid_member(catalog, draft, name)
-    card = _find_card(signing, name, None if reuse or rekey or compromised else member)
+    card = _choose_card(signing, draft, member, request)
     fingerprint = format_key_fingerprint(card.key)
     if expected_fingerprint is not None and not is_same_fingerprint(
         expected_fingerprint, fingerprint
@@ -208,17 +226,13 @@ def _plan_admission(
         _check_name_distinct(name, draft, request.confirm_similar_name)
     valid_roster = apply_revocations(catalog.trust, draft)
     host = _verify_host(valid_roster, card, request.new_agent_of)
-    key_change: KeyChange = None
-    # A host replaces an agent that it has removed or lost by vouching for another key.
-    if reuse or (host and member and member.host == host.name and _has_different_key(member, card)):
-        key_change = "reuse"
-    elif compromised or _reports_theft(member, card, rekey=rekey):
-        key_change = "compromised"
-    elif rekey:
-        key_change = "rekey"
+    key_change = _classify_key_change(request, member, card, host)
     if expected_fingerprint is None and not _is_own_machine(signing, valid_roster, host):
         options = " --steward" * request.steward
         _check_key_confirmed(signing, member, card, key_change, request.confirm, options)
+    if card.is_spare:
+        updated = add_spare_key(valid_roster, member, card, host)
+        return {} if updated == member else {name: updated}
     if host and member and card.predecessor and not (reuse or member.get_key_state(card.key)):
         updated = _move_agent(valid_roster, member, card, host, is_stolen=compromised)
     else:
@@ -231,6 +245,18 @@ def _plan_admission(
     if updated == member:
         return {}
     return {name: updated} | _end_exposed_agents(draft, member, updated)
+
+
+def _classify_key_change(
+    request: AdmissionRequest, member: Member | None, card: Card, host: Member | None
+) -> KeyChange:
+    # A host replaces an agent that it has removed or lost by vouching for another key.
+    is_replaced = host and member and member.host == host.name and _has_different_key(member, card)
+    if request.reuse or is_replaced:
+        return "reuse"
+    if request.compromised or _reports_theft(member, card, rekey=request.rekey):
+        return "compromised"
+    return "rekey" if request.rekey else None
 
 
 def _move_agent(

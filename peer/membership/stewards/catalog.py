@@ -27,6 +27,7 @@ from soma_protocol.governance.effective import (
     EffectiveDocuments,
     compute_effective_documents,
 )
+from soma_protocol.governance.terms import apply_terms
 from soma_protocol.governance.tickets import apply_admissions
 from soma_protocol.governance.trust import (
     SignedDelegation,
@@ -83,9 +84,10 @@ class DocumentCatalog:
         return None if digest is None else self.documents[digest]
 
     def apply_admissions(self, roster: StewardBody) -> Roster:
-        """Return a roster's body with the peers that have used its tickets as members."""
+        """Return a roster's body with the peers that have used its tickets, and with its terms."""
         assert isinstance(roster, Roster)
-        return apply_admissions(roster, self.admissions.list_for(roster), self.trust)
+        admitted = apply_admissions(roster, self.admissions.list_for(roster), self.trust)
+        return apply_terms(admitted, self.admissions.list_terms(roster), self.trust)
 
     def iter_cluster_documents(self, cluster: str) -> Iterator[StewardDocument]:
         """Iterate over the verified documents whose scope covers a whole cluster."""

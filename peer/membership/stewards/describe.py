@@ -47,6 +47,7 @@ _TITLES: Final[dict[type[StewardBody], str]] = {
 }
 _STATES: Final[dict[KeyState, str]] = {
     "active": "active",
+    "spare": "spare; it can take over by signing a term",
     "retired": "retired; its earlier messages stay valid",
     "compromised": "compromised; its signatures are invalid, unless a revocation keeps them",
 }

@@ -13,8 +13,9 @@ from peer.home.storage import Home, open_home_in
 from peer.home.storage.paths import Identity, list_identities
 from soma_protocol.errors import HomeError, RuleError
 from soma_protocol.governance.documents import Roster, Ticket
+from soma_protocol.governance.terms import Term, list_paired_keys
 from soma_protocol.governance.tickets import Admission
-from soma_protocol.governance.verify_tickets import verify_admission
+from soma_protocol.governance.verify_tickets import verify_admission, verify_term
 from soma_registry import ticket_files
 from soma_registry.interface import Share
 
@@ -59,6 +60,28 @@ class KnownAdmissions:
                     admissions.append(verify_admission(data, roster))
             self._cache[cache_key] = admissions
         return self._cache[cache_key]
+
+    def list_terms(self, roster: Roster) -> list[Term]:
+        """Return the verified terms of a roster's agents that it has not absorbed.
+
+        Raises:
+            ShareError: The shared folder cannot be read.
+        """
+        lowest = {entry.key: (entry.term or 0) + 1 for entry in list_paired_keys(roster)}
+        if not lowest:
+            return []
+        files: list[bytes | None] = []
+        for _, database in iter_local_peers(self._home, roster):
+            with suppress(HomeError):
+                files += (entry.data for entry in database.documents.list_admissions(lowest))
+        if self._share is not None:
+            paths = ticket_files.list_term_paths(self._share, lowest)
+            files += (ticket_files.fetch_file(self._share, path) for path in paths)
+        terms = []
+        for data in filter(None, dict.fromkeys(files)):
+            with suppress(RuleError):  # Peers quarantine and report invalid files.
+                terms.append(verify_term(data, roster))
+        return terms
 
     def _read_files(self, roster: Roster) -> Iterator[bytes]:
         ticket_keys = [ticket.key for ticket in roster.invitations]

@@ -20,7 +20,7 @@ from soma_protocol.errors import SomaError
 
 
 def update_service_demand(peer: LocalPeer) -> None:
-    """Run the service for agents, bridges, peers that join, a short schedule or an extension.
+    """Run the service for agents, standbys, bridges, joiners, a short schedule or an extension.
 
     An agent's command starts nothing, because the service might be confined to its sandbox.
     """
@@ -31,6 +31,7 @@ def update_service_demand(peer: LocalPeer) -> None:
         expects_joiners(peer)
         or any(hooks.needs_service(peer) for hooks in list_hooks(ServiceHooks))
         or list_agent_folders(folder)
+        or peer.home.state.list_suffixes(state_keys.STANDBY)
         or list_bridge_folders(peer, include_remote=True)
         or peer.schedule.compute_max_wait_ms(peer.clock.wall_ms()) < marks.JOB_INTERVAL_MS
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.agents.standby_record import is_review_due
 from peer.bus.health.self_checks import enable_builtin_checks
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
@@ -32,7 +33,7 @@ def tick_peer(peer: LocalPeer) -> TickReport:
 
 def _tick_machine(peer: LocalPeer) -> TickReport:
     try:
-        if list_agent_folders(peer.folder):
+        if list_agent_folders(peer.folder) or is_review_due(peer):  # A standby may get an agent.
             from peer.service.tick.agents import tick_with_agents
 
             report = tick_with_agents(peer)

@@ -17,6 +17,7 @@ from contextlib import suppress
 from functools import partial
 
 from peer.agents.replication.machines import exchanges_copies
+from peer.agents.standby_record import is_review_due
 from peer.bus.delivery import key_state, pushes
 from peer.bus.delivery.history import truncate_history
 from peer.bus.delivery.pending import deliver_pending
@@ -356,6 +357,13 @@ def _stop_early(tick: Tick) -> None:
     )
 
 
+def _review_standbys(tick: Tick) -> None:
+    from peer.agents.standby.review import review_standbys
+
+    tick.report.problems += review_standbys(tick.peer)
+    tick.authorization = get_authorization(tick.peer)
+
+
 def _follow_up_questions(tick: Tick) -> None:
     from peer.service.tick.questions import follow_up_questions
 
@@ -599,6 +607,7 @@ _PHASES = (
         lambda tick: update_liveness(tick.peer, tick.authorization, tick.report),
         acts=False,
     ),
+    Job("standbys", _review_standbys, lambda tick: is_review_due(tick.peer), in_pools=False),
     Job(
         "questions", _follow_up_questions, lambda tick: is_follow_up_due(tick.peer), in_pools=False
     ),

@@ -104,6 +104,7 @@ APPROVAL_KINDS = ExtensionPoint[type[ApprovalKind]]("approval_kinds")
 REMOTE_KIND = "remote"  # A copy of an approval that is open on another machine of the user.
 RULE_KIND = "rule"  # A rule of an agent. It is never open, and denying it revokes it.
 ADMISSION_KIND = "admission"  # A new agent on a machine without the steward's key.
+TAKEOVER_KIND = "takeover"  # An agent whose host seems dead, on its standby.
 TEAM_KIND = "team"  # All the acceptances that the definitions of the user's agents imply.
 REPORT_KIND = "report"  # A host's part of those definitions. It only travels, and is never listed.
 UNUSED_KIND = "unused"  # An approved call that has not been made. Denying it revokes the approval.
@@ -118,6 +119,7 @@ _CORE_KINDS = {
     RULE_KIND: "peer.agents.connections.rule_approvals:RuleApprovals",
     "routine": "peer.agents.routines.approvals:RoutineApprovals",
     "sender": "peer.agents.turns.senders:SenderApprovals",
+    TAKEOVER_KIND: "peer.agents.standby.approval:TakeoverApprovals",
     TEAM_KIND: "peer.agents.turns.senders:TeamApprovals",
     UNUSED_KIND: "peer.agents.connections.rule_approvals:UnusedApprovals",
 }

@@ -49,7 +49,7 @@ def sync_admissions(peer: LocalPeer) -> None:
     tick = peer.home.state.get(state_keys.TICK)
     paths = ticket_files.list_paths(peer.share, "admission", ticket_keys, tick)
     for path in paths:
-        if path not in stored and (file := _read_ticket_file(peer, path, verify_admission, roster)):
+        if path not in stored and (file := read_ticket_file(peer, path, verify_admission, roster)):
             _store_if_new(peer, roster, *file)
     auth = get_authorization(peer)
     if auth.member is not None and not auth.withheld_orders:
@@ -75,15 +75,15 @@ def _load_admission_files(peer: LocalPeer, roster: Roster) -> dict[str, bytes]:
     }
 
 
-def _read_ticket_file[T](
+def read_ticket_file[T](
     peer: LocalPeer, path: str, verify: Callable[[bytes, Roster], T], roster: Roster
 ) -> tuple[T, bytes] | None:
-    """Return a verified request or admission and its bytes, or None. Invalid ones are quarantined.
+    """Return a verified file and its bytes, or None. An invalid one is quarantined.
 
     Args:
         peer: The local peer.
         path: The file's path in the shared folder.
-        verify: `verify_request` or `verify_admission`.
+        verify: `verify_request`, `verify_admission` or `verify_term`.
         roster: The roster that lists the ticket.
     """
     data = ticket_files.fetch_file(peer.share, path)
@@ -108,7 +108,7 @@ def iter_requests(
     keys = [ticket.key for ticket in tickets]
     tick = peer.home.state.get(state_keys.TICK)
     for path in ticket_files.list_paths(peer.share, "request", keys, tick):
-        file = _read_ticket_file(peer, path, verify_request, roster)
+        file = read_ticket_file(peer, path, verify_request, roster)
         if file is not None and file[0].ticket in keys:
             yield path, *file
 

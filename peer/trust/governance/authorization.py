@@ -53,6 +53,7 @@ from soma_protocol.governance.effective import (
     is_authorized,
     is_void,
 )
+from soma_protocol.governance.terms import list_paired_keys
 from soma_protocol.governance.trust import (
     BODY_TYPES,
     SIGNING_ROLES,
@@ -119,15 +120,15 @@ def skip_void_file(home: Home, path: str) -> bool:
 def cache_roster_digest(peer: LocalPeer) -> None:
     """Store the effective roster's digest, so that listing messages need not evaluate documents.
 
-    The value is left empty if any key has been revoked or the roster has tickets. Saving a
-    new document clears it.
+    The value is left empty if any key has been revoked, or the roster has tickets or spare keys.
+    Saving a new document clears it.
     """
     effective = get_effective_documents(peer)
     digest = effective.newest.get((ROSTER, peer.identity.cluster))
     signed = load_signed_roster(peer.home, peer.identity.network, peer.identity.cluster)
     value = (
         ""
-        if signed is None or signed.tickets or effective.trust.revoked
+        if signed is None or signed.tickets or list_paired_keys(signed) or effective.trust.revoked
         else f"{digest} {effective.recompute_at_ms or ''}"
     )
     if peer.home.state.get(state_keys.ROSTER_CACHE) != value:

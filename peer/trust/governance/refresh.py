@@ -32,7 +32,15 @@ from peer.home.storage.paths import (
     get_folder_cluster,
     read_private,
 )
-from peer.trust.governance import admissions, authorization, document_texts, quotas, scan, withheld
+from peer.trust.governance import (
+    admissions,
+    authorization,
+    document_texts,
+    quotas,
+    scan,
+    terms,
+    withheld,
+)
 from peer.trust.governance.authorization import (
     find_orphaned_documents,
     get_authorization,
@@ -314,6 +322,7 @@ def read_shared_documents(peer: LocalPeer, heads: Iterable[DocumentHead] = ()) -
     withheld.prune_withheld(peer)
     admissions.sync_admissions(peer)
     admissions.read_lease_lists(peer)
+    terms.sync_terms(peer)
     problems += [*round_problems, *document_scan.finish()]
     _decrypt_with_local_keys(peer)
     document_texts.decrypt_with_key_files(peer)

@@ -32,6 +32,7 @@ from soma_protocol.governance.documents import (
     LINK_ROLE_PREFIX,
     REVOCATION,
     ROSTER,
+    VALID_STATES,
     is_below,
     scope_contains,
 )
@@ -157,7 +158,7 @@ class ForwardedAuthors:
             )
         roster = self._rosters[cluster]
         member = None if roster is None else roster.get_member(name)
-        return member is not None and member.get_key_state(key) in ("active", "retired")
+        return member is not None and member.get_key_state(key) in VALID_STATES
 
     def is_unverified(self, item_id: str, author: str) -> bool:
         """Return whether an item was forwarded, and its author rests on the bridge's word alone."""

@@ -162,9 +162,8 @@ def list_recipients(roster: Roster, trust: Trust) -> dict[str, str]:
             recipients[key] = convert_to_x25519(key)
     for member in roster.members:
         address = f"{member.name}@{roster.cluster}"
-        for entry in member.keys:
-            is_active = entry.state == "active" and not trust.is_revoked(entry.key, address)
-            if is_active and entry.encryption is not None:
+        for entry in member.live_keys:
+            if entry.encryption is not None and not trust.is_revoked(entry.key, address):
                 recipients[entry.key] = entry.encryption
     return recipients
 
@@ -280,4 +279,6 @@ def list_expired_rosters(
 def list_replaced_keys(rosters: Iterable[Roster]) -> set[str]:
     """Return the member keys that any of the rosters lists as retired or compromised."""
     members = (member for roster in rosters for member in roster.members)
-    return {entry.key for member in members for entry in member.keys if entry.state != "active"}
+    return {
+        entry.key for member in members for entry in member.keys if entry not in member.live_keys
+    }

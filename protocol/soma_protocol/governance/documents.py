@@ -347,20 +347,25 @@ SQUAD_ROLE_PREFIX: Final = "squad/"  # `squad/NAME` marks the members of a squad
 COORDINATOR_ROLE_PREFIX: Final = "coordinator/"  # `coordinator/NAME` coordinates that squad.
 AGENT_ROLE_PREFIX: Final = "agent/"  # `agent/NAME` marks an agent that the member NAME hosts.
 OWNER_ROLE: Final = "owner"  # The squad with this member's name consists of its user's machines.
-KeyState = Literal["active", "retired", "compromised"]
+KeyState = Literal["active", "spare", "retired", "compromised"]
+SUPERSEDED_STATES: Final = ("spare", "retired")  # Another key acts, but signatures stay valid.
+VALID_STATES: Final = ("active", *SUPERSEDED_STATES)
 
 
 @record(kw_only=True)
 class MemberKey:
     """A member's signing key, its state, and the matching X25519 `encryption` key if known.
 
-    `host` names the machine that has a bridge's key, or on which an agent has left one in a move.
+    Attributes:
+        host: The machine that has a bridge's key, or an agent's key that is not the active one.
+        term: The highest term that an agent's key is known to have signed; see `terms`.
     """
 
     key: Key
     state: KeyState = "active"
     encryption: Key | None = None
     host: PeerName | None = None
+    term: Seq | None = None
 
 
 @record(kw_only=True)
@@ -383,6 +388,24 @@ class Member:
     def active(self) -> bool:
         """Whether the member has at least one active key."""
         return any(member_key.state == "active" for member_key in self.keys)
+
+    @property
+    def spare(self) -> MemberKey | None:
+        """The key of an agent's standby, or None."""
+        for member_key in self.keys:  # A plain loop is fastest, and this runs for every member.
+            if member_key.state == "spare":
+                return member_key
+        return None
+
+    @property
+    def live_keys(self) -> tuple[MemberKey, ...]:
+        """The active and spare keys, which hold the cluster key."""
+        return tuple(entry for entry in self.keys if entry.state in ("active", "spare"))
+
+    @property
+    def term(self) -> int:
+        """The highest term of the live keys, or 0 if none has taken over."""
+        return max((entry.term or 0 for entry in self.live_keys), default=0)
 
     @property
     def host(self) -> str:
@@ -408,6 +431,15 @@ class Member:
     def squads(self) -> tuple[str, ...]:
         """The `memberships` that confer trust and tasks. Those of an agent do not (HOSTED-1)."""
         return () if self.host else self.memberships
+
+
+def _has_valid_spare(member: Member) -> bool:
+    """Return whether a member has no spare key, or one as TERM-1 describes."""
+    if member.spare is None:
+        return True
+    states = [entry.state for entry in member.live_keys]
+    is_elsewhere = member.spare.host not in (None, member.host)
+    return bool(member.host) and is_elsewhere and len(states) == len(set(states))
 
 
 TicketPurpose = Literal["machine", "bridge", "pool"]
@@ -551,6 +583,8 @@ class Roster:
         keys = [member_key.key for member in self.members for member_key in member.keys]
         if names != sorted(set(names)):
             return "the roster's members are not sorted by name, or a name is repeated"
+        if not all(map(_has_valid_spare, self.members)):
+            return "the roster has a spare key that is not an agent's only one, on another host"
         invited = [ticket.name for ticket in self.tickets or ()]
         keys += [ticket.key for ticket in self.tickets or ()]
         if invited != sorted(set(invited)):

@@ -1,4 +1,4 @@
-"""Sign and verify join requests, admissions and lease lists. See `tickets` and `pools`."""
+"""Sign and verify the documents that amend a roster. See `tickets`, `pools` and `terms`."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from soma_protocol.governance.documents import (
     Roster,
 )
 from soma_protocol.governance.pools import LEASE_LIST, LeaseList, derive_worker_prefix
+from soma_protocol.governance.terms import TERM, Term
 from soma_protocol.governance.tickets import ADMISSION, JOIN_REQUEST, Admission, JoinRequest
 from soma_protocol.signing import Signer, parse_envelope, sign_envelope
 
@@ -119,3 +120,24 @@ def verify_lease_list(data: bytes, roster: Roster, previous: LeaseList | None = 
         if lease.request["signed"]["ticket"] != pool.key:
             raise RuleError("POOL-3", "the list has a lease of another pool")
     return body
+
+
+def sign_term(term: Term, signer: Signer) -> bytes:
+    """Sign a term with the key that takes over, and encode it."""
+    return sign_envelope(TERM, wire.dump(term), [signer])
+
+
+def verify_term(data: bytes, roster: Roster) -> Term:
+    """Verify a term of one of a roster's agents.
+
+    Raises:
+        RuleError: ENV-* or TERM-2.
+    """
+    envelope = parse_envelope(data, (TERM,), limits.admission_bytes_max)
+    term = wire.validate(Term, envelope.body, "TERM-2")
+    if len(envelope.signatures) != 1 or not envelope.is_signed_by(term.key):
+        raise RuleError("TERM-2", "the term is not signed by the key that it names")
+    agent = roster.get_member(term.agent)
+    if term.network != roster.network or not (agent and agent.get_key_state(term.key)):
+        raise RuleError("TERM-2", "the term is for another network, or not by a key of its agent")
+    return term

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.integration
 INSIGHT = "Birch delivers only on Mondays."
 STEPS = (
     "peer.agents.moving.handover.send_items",
-    "peer.agents.hosting.delete_identity",
+    "peer.agents.identities.delete_identity",
     "peer.agents.snapshots.transfer.restore_files",
     "peer.agents.hosting.create_database",
     "peer.agents.moving.restore._restore_knowledge",

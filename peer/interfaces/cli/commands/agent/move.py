@@ -9,7 +9,7 @@ from functools import partial
 
 import click
 
-from peer.agents import hosting
+from peer.agents import hosting, identities
 from peer.agents.connections.login_store import list_missing_logins
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
@@ -22,6 +22,10 @@ from peer.agents.moving.restore import restore_agent
 from peer.agents.replication.copies import sort_omissions
 from peer.agents.replication.receive import receive_copies
 from peer.agents.snapshots.scan import format_path
+from peer.agents.standby.preparation import require_other_host
+from peer.agents.standby.readiness import list_problems
+from peer.agents.standby.step_down import must_step_down, step_down
+from peer.agents.standby_record import find_live_standby
 from peer.agents.turns.limits import find_obstacle
 from peer.engines.environment import record_user_environment
 from peer.home.local_peer import LocalPeer
@@ -35,9 +39,10 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.prompts import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.signing import passphrase_option
 from peer.interfaces.formatting import output
-from peer.interfaces.installation.agents import finish_move
+from peer.interfaces.installation.agents import add_standby, finish_move
 from peer.interfaces.parameters import parse_name
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.governance.documents import Member
 
 _MAX_LISTED_FILES = 10
 
@@ -45,10 +50,14 @@ _MAX_LISTED_FILES = 10
 @group.command(
     "move",
     short_help="Continue an agent of another of your machines on this one.",
-    examples=["peer agent move research ~/agents/research"],
+    examples=[
+        "peer agent move research ~/agents/research",
+        "peer agent move research ~/agents/research --standby",
+    ],
 )
 @click.argument("name")
 @click.argument("directory", metavar="DIR")
+@click.option("--standby", is_flag=True, help="Only prepare to take over when its machine dies")
 @click.option("--wait", metavar="TIME", help="Treat the old machine as lost after this time")
 @YES_OPTION
 @passphrase_option
@@ -57,6 +66,7 @@ def move_command(
     *,
     name: str,
     directory: str,
+    standby: bool,
     wait: str | None,
     yes: bool,
     passphrase_file: str | None,
@@ -67,14 +77,38 @@ def move_command(
     interrupted, repeat it. A running machine first stops the agent and sends its latest state.
     Otherwise the last copy is used.
 
-    Note: The agent gets a new key.
+    Note: The agent gets a new key, unless this machine is its standby.
     """
     name = parse_name(name)
     directory = os.path.realpath(parse_directory(directory))
     wait_ms = None if wait is None else parse_duration_ms(wait, "--wait")
     host = open_host(invocation, "move agents")
     member = find_movable_agent(host, name)
-    folder = hosting.get_agent_folder(host, name)
+    if must_step_down(host, member) and not step_down(host, member):
+        raise SomaError(f"{name} is still ending a turn here", "repeat this in a moment")
+    if standby:
+        if wait is not None:
+            raise UsageError("--wait and --standby cannot be combined", "leave out --wait")
+        _prepare(invocation, host, member, directory, yes=yes, passphrase_file=passphrase_file)
+    else:
+        _move(
+            invocation, host, member, directory, wait_ms, yes=yes, passphrase_file=passphrase_file
+        )
+
+
+def _move(
+    invocation: Invocation,
+    host: LocalPeer,
+    member: Member,
+    directory: str,
+    wait_ms: int | None,
+    *,
+    yes: bool,
+    passphrase_file: str | None,
+) -> None:
+    name = member.name
+    folder = identities.get_agent_folder(host, name)
+    has_spare = find_live_standby(host, member) is not None
     plan = None
     if not is_restored(host, member, directory):
         receive_copies(host)
@@ -82,7 +116,9 @@ def move_command(
         confirm_changes(
             _describe_plan(host, plan), _list_risks(plan), yes=yes, default=True, width=80
         )
-    is_admitted = plan is None and hosting.get_key_state(member, folder) == "active"
+    is_admitted = has_spare or (
+        plan is None and identities.get_key_state(member, folder) == "active"
+    )
     signing = None if is_admitted else open_steward(invocation, host, passphrase_file)
     record_user_environment(host)
     warnings: list[str] = []
@@ -123,6 +159,35 @@ def move_command(
         "copy": plan and _dump_plan(plan),
     }
     output.print_committed(invocation, value, lambda: _format_moved(value, plan))
+
+
+def _prepare(
+    invocation: Invocation,
+    host: LocalPeer,
+    member: Member,
+    directory: str,
+    *,
+    yes: bool,
+    passphrase_file: str | None,
+) -> None:
+    require_other_host(host, member)
+    receive_copies(host)
+    plan = plan_move(host, member, directory)
+    confirm_changes(_describe_plan(host, plan), _list_risks(plan), yes=yes, default=True, width=80)
+    record_user_environment(host)
+    signing = open_steward(invocation, host, passphrase_file)
+    standby, added = add_standby(host, plan, signing)
+    value = {
+        "name": member.name,
+        "host": member.host,
+        "standby": host.name,
+        "directory": directory,
+        "ready": not list_problems(standby),
+        "obstacles": list_problems(standby),
+        "admitted": added.admit_command is None,
+        "admit_command": added.admit_command,
+    }
+    output.print_committed(invocation, value, lambda: [f"{host.name} is the standby"])
 
 
 def _announce_wait(machine: str, wait_ms: int) -> None:

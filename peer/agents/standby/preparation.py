@@ -1,0 +1,81 @@
+"""Make a spare key and ask a steward to list it, or give it up (STANDBY-1)."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+
+from peer.agents import identities
+from peer.agents.moving.plan import MovePlan
+from peer.agents.standby.grants import confirm_plan
+from peer.agents.standby_record import Standby, find_standby, save_standby
+from peer.bus.delivery.card import build_card
+from peer.home import keys
+from peer.home.agent_facts import list_agent_folders
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.trust.approvals.kinds import request_rule_update
+from soma_protocol.errors import HomeError, UsageError
+from soma_protocol.governance.documents import Member
+from soma_protocol.records import replace
+from soma_registry import layout, peer_folder
+
+
+def require_other_host(host: LocalPeer, member: Member) -> None:
+    """Raise `UsageError` unless an agent runs on another machine."""
+    name = member.name
+    if member.active and member.host == host.name:
+        raise UsageError(
+            f"{name} is an agent of this machine", "run this on the machine that is to take over"
+        )
+    if not member.active:
+        raise UsageError(
+            f"{name} is removed, or its machine is revoked",
+            "to continue it here, leave out --standby",
+        )
+    folder = identities.get_agent_folder(host, name)
+    is_peer = os.path.exists(os.path.join(folder, "identity.json"))
+    if is_peer and folder not in list_agent_folders(host.folder):
+        raise UsageError(f"another peer on this machine has the name {name}")
+
+
+def prepare_standby(host: LocalPeer, plan: MovePlan) -> Standby:
+    """Store the confirmation of a plan, and publish the card of a spare key. Idempotent.
+
+    An earlier key of the agent on this machine is replaced, but its secrets are kept.
+
+    Raises:
+        ShareError: The shared folder cannot be written.
+    """
+    name, directory = plan.member.name, plan.config.directory
+    with identities.lock_agents(host):
+        key = _find_usable_key(host, plan.member)
+        identities.clear_identity(host, name)
+        key = key or identities.create_key(host, name)
+        standby = Standby(name=name, key=key, directory=directory, confirmed=confirm_plan(plan))
+        with host.home.transaction():
+            host.home.state.put(state_keys.FORMER_DIRECTORY[name], directory)
+            save_standby(host, standby)
+        if plan.member.get_key_state(key) is None:
+            publish_spare_card(host, name)
+    request_rule_update(host)
+    return standby
+
+
+def _find_usable_key(host: LocalPeer, member: Member) -> str:
+    """Return the agent's key on this machine if that is its spare, or waits to become it."""
+    standby = find_standby(host, member.name)
+    with suppress(HomeError):
+        key = keys.load_key(identities.get_agent_folder(host, member.name)).key
+        state = member.get_key_state(key)
+        if state == "spare" or (state is None and standby and standby.key == key):
+            return key
+    return ""
+
+
+def publish_spare_card(host: LocalPeer, name: str) -> None:
+    """Ask the stewards to list the key that a machine keeps as an agent's standby."""
+    signer = keys.load_key(identities.get_agent_folder(host, name))
+    identity = replace(host.identity, name=name, key=signer.key)
+    card = build_card(identity, signer, host.clock, None, (host.name, host.signer), is_spare=True)
+    peer_folder.write_own_file(host.share, host.name, layout.spare_card_path(host.name, name), card)

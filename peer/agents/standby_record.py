@@ -1,0 +1,97 @@
+"""Store a machine's record of each agent for which it is the standby. Every tick imports this."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import wire
+from soma_protocol.governance.documents import Member
+from soma_protocol.records import record
+
+STANDBY_PROBLEM = "standby"  # The kind of the problem about a standby that is not ready.
+
+
+@record(kw_only=True)
+class Confirmation:
+    """The grants that the owner has confirmed on this machine. See `MovePlan` for the fields.
+
+    Attributes:
+        config: The configuration, as `encode_agent_config` returns it.
+    """
+
+    config: str
+    approved_grants: tuple[str, ...]
+    self_running: tuple[str, ...]
+
+
+@record(kw_only=True)
+class Standby:
+    """The state of this machine as an agent's standby. Times are wall-clock milliseconds.
+
+    Attributes:
+        key: The spare key.
+        directory: The directory in which the agent would work.
+        obstacles: A problem and its fix for each thing that the agent would lack here.
+        wider_grants: A phrase for each grant that the owner has not confirmed here.
+        checked: The facts from which these two were last computed.
+        alone_at: The latest tick in which this machine had no sign of any third one.
+        unsure_at: When it stepped down for a host that still seemed dead, or 0.
+        loss: Identifies the host's present silence while the owner is asked about it, or "".
+        reason: Why the owner is asked.
+        signed_term: The term of a takeover that has begun, or 0.
+    """
+
+    name: str
+    key: str
+    directory: str
+    confirmed: Confirmation
+    obstacles: tuple[str, ...] = ()
+    wider_grants: tuple[str, ...] = ()
+    checked: str = ""
+    alone_at: int = 0
+    unsure_at: int = 0
+    loss: str = ""
+    reason: str = ""
+    signed_term: int = 0
+
+
+def find_standby(host: LocalPeer, name: str) -> Standby | None:
+    """Return a machine's record as the standby of an agent, or None."""
+    data = host.home.state.get(state_keys.STANDBY[name])
+    fields: dict[str, Any] | None = json.loads(data) if data else None
+    return wire.trusted(Standby, fields) if fields else None
+
+
+def list_standbys(host: LocalPeer) -> list[Standby]:
+    """Return the records of all agents for which a machine is the standby."""
+    names = host.home.state.list_suffixes(state_keys.STANDBY)
+    return [standby for name in names if (standby := find_standby(host, name))]
+
+
+def save_standby(host: LocalPeer, standby: Standby) -> None:
+    """Store a record. Requires a transaction."""
+    host.home.state.put(state_keys.STANDBY[standby.name], json.dumps(wire.dump(standby)).encode())
+
+
+def list_spared_agents(host: LocalPeer) -> list[Member]:
+    """Return the agents whose spare key the roster lists on a machine."""
+    roster = get_authorization(host).roster
+    members = roster.members if roster else ()
+    return [member for member in members if member.spare and member.spare.host == host.name]
+
+
+def is_review_due(peer: LocalPeer) -> bool:
+    """Return whether a peer is a standby, or must become one."""
+    has_record = bool(peer.home.state.list_suffixes(state_keys.STANDBY))
+    return peer.folder is not None and (has_record or bool(list_spared_agents(peer)))
+
+
+def find_live_standby(host: LocalPeer, member: Member) -> Standby | None:
+    """Return a machine's record for an agent if its key can sign a term, or else None."""
+    standby = find_standby(host, member.name)
+    is_live = standby is not None and any(entry.key == standby.key for entry in member.live_keys)
+    return standby if is_live else None

@@ -1,0 +1,90 @@
+"""Three machines on a shifted clock. The agent `books` runs on the server, and has a standby."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from peer import Turn
+from peer.agents.definition.config import AgentConfig
+from peer.home.clock import SystemClock
+from tests.support.agent_machines import Machine
+from tests.support.moves import Shop, take_turns
+from tests.support.servers.json_server import Json, serve_json
+
+INTERVAL_MS = 60_000
+
+
+def refund(turn: Turn) -> str:
+    """Refund the order that each message names."""
+    for message in turn.messages:
+        turn.call("shop", "POST", "/refunds", data=message.text)
+    return "Refunded."
+
+
+class Office(Shop):
+    """A shop with a third machine, `mini`. The steward's key is on the laptop."""
+
+    def __init__(
+        self, base: Path, monkeypatch: pytest.MonkeyPatch, url: str, requests: list[Json]
+    ) -> None:
+        self.offset_ms = 0
+        for method in ("wall_ms", "monotonic_ms"):
+            read = getattr(SystemClock, method)
+            monkeypatch.setattr(
+                SystemClock, method, lambda clock, read=read: read(clock) + self.offset_ms
+            )
+        monkeypatch.setattr(
+            "peer.home.schedule.Schedule.compute_max_wait_ms", lambda *_: INTERVAL_MS
+        )
+        super().__init__(base, monkeypatch, url, requests)
+        self.mini = self.laptop.invite("mini", "--mine")
+        self.machines = (self.server, self.laptop, self.mini)
+        self.pass_ticks(1)
+
+    def pretend_sandbox(self) -> None:
+        """Let the agent's command count as an engine in a sandbox."""
+        self._monkeypatch.setattr(AgentConfig, "has_sandbox", property(lambda _: True))
+        self._monkeypatch.setattr("peer.agents.standby.readiness.check_runner", lambda *_: ())
+
+    def pass_ticks(self, count: int, *machines: Machine) -> None:
+        """Let some intervals pass, after each of which some machines tick, by default all."""
+        for _ in range(count):
+            self.offset_ms += INTERVAL_MS
+            for machine in machines or self.machines:
+                machine("tick")
+
+    def prepare(self, machine: Machine | None = None) -> Any:
+        """Make a machine the standby, by default mini, and return the command's result."""
+        machine = machine or self.mini
+        directory = str(machine.base / "books")
+        result = machine("agent", "move", "books", directory, "--standby", "--yes", "--json").json
+        if not result["admitted"]:
+            self.laptop("member", "admit", "books")
+        self.pass_ticks(1)
+        return result
+
+    def find_host(self, machine: Machine | None = None) -> str:
+        """Return the agent's host in the view of a machine, by default the laptop."""
+        rows = (machine or self.laptop)("agent", "list", "--json").json
+        return str(next(row["machine"] for row in rows if row["name"] == "books"))
+
+    def list_approvals(self, machine: Machine, kind: str) -> list[Any]:
+        """Return a machine's open approvals of one kind."""
+        return [row for row in machine("approve", "--json").json if row["kind"] == kind]
+
+    def serve_refunds(self, machine: Machine) -> list[str]:
+        """Let the agent take its turns on a machine, and return the orders refunded so far."""
+        take_turns(machine, refund)
+        return [str(request["body"]) for request in self.requests]
+
+
+@contextmanager
+def open_office(base: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Office]:
+    """Yield an office whose service accepts every request."""
+    with serve_json(lambda _: (200, "refunded")) as (url, requests):
+        yield Office(base, monkeypatch, url, requests)
