@@ -46,6 +46,7 @@ FULL_RUN_PATHS = (
     # These are campaigns and large networks, whose mechanisms have smaller tests too.
     "tests/agents/journal/test_two_machines.py",
     "tests/agents/moving/test_inherited_work.py",
+    "tests/agents/standby/",
     "tests/bus/mail/test_shared_inbox.py",
     "tests/fuzz/",
     "tests/home/git_remote/",
