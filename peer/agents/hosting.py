@@ -71,12 +71,12 @@ from peer.home.storage import Home, open_home_in, paths, state_keys
 from peer.home.storage.location import require_synced_names
 from peer.home.storage.mail.messages import StoredMessage
 from peer.membership.join import (
+    VerifiedNetwork,
     create_database,
     ensure_identity,
     leave_network,
     register_peer,
     require_writable_folder,
-    verify_network,
 )
 from peer.membership.stewards.delegation import revoke_keys
 from peer.membership.stewards.signing import SigningSession
@@ -84,6 +84,7 @@ from peer.trust.approvals.kinds import request_rule_update
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted, set_muted_in_agents
 from peer.trust.governance.refresh import refresh_documents
+from peer.trust.governance.root_chain import load_root_chain
 from peer.trust.policy import may_inherit_agent
 from soma_protocol import names
 from soma_protocol.errors import (
@@ -433,7 +434,7 @@ def join_agent(
     assert host.folder is not None
     folder = get_agent_folder(host, name)
     home = paths.get_home_root(folder)
-    network = verify_network(home, host.identity.share, name, None, host.clock, host.entropy)
+    network = _describe_network(host, name)
     is_complete = folder in list_agent_folders(host.folder)
     member = network.roster.get_member(name)
     # A revoked key cannot return, so the agent starts again as a new peer.
@@ -450,6 +451,18 @@ def join_agent(
     forget_standby(host, name)
     set_muted_in_agents(host.folder, list_muted(host.home))
     request_rule_update(host)
+
+
+def _describe_network(host: LocalPeer, name: str) -> VerifiedNetwork:
+    """Return the network as a host has verified it, for an agent that is to join it."""
+    own, roster = host.identity, get_authorization(host).roster
+    assert roster is not None
+    identity = paths.Identity(
+        name=name, cluster=own.cluster, network=own.network, share=own.share, key=""
+    )
+    # If the host has yet to follow a move of the folder, the agent must follow it too.
+    roster = replace(roster, share=own.announced_share)
+    return VerifiedNetwork(identity, host.raw_share, load_root_chain(host.home), roster, None)
 
 
 def _store_new_agent(host: LocalPeer, database: Home, plan: AgentPlan) -> None:

@@ -39,11 +39,18 @@ def open_host(agent: LocalPeer) -> Iterator[LocalPeer]:
         raise HomeError(
             f"{agent.name} belongs to no machine", f"run `peer agent add {agent.name}` again"
         )
-    host = open_peer(
-        folder, read_identity(folder), clock=agent.clock, entropy=agent.entropy, defer_key=True
-    )
+    host = _open_beside(agent, folder)
     with closing(host.home):
         yield host
+
+
+def _open_beside(peer: LocalPeer, folder: str) -> LocalPeer:
+    """Open a host or an agent through the other's connection, unless the folder has just moved."""
+    identity = read_identity(folder)
+    share = peer.raw_share if identity.share == peer.identity.share else None
+    return open_peer(
+        folder, identity, clock=peer.clock, entropy=peer.entropy, defer_key=True, share=share
+    )
 
 
 def open_hosted_agent(host: LocalPeer, folder: str) -> LocalPeer:
@@ -54,8 +61,8 @@ def open_hosted_agent(host: LocalPeer, folder: str) -> LocalPeer:
         clock=host.clock,
         entropy=host.entropy,
         host_settings=host.settings,
+        share=host.raw_share,
     )
-    agent.raw_share = host.raw_share
     agent.should_continue = host.should_continue
     return agent
 
@@ -82,7 +89,7 @@ def iter_hosted_agents(host: LocalPeer) -> Iterator[LocalPeer]:
     """Open each active agent of a peer in turn. `peer status` reports those that are damaged."""
     for folder in list_agent_folders(host.folder):
         try:
-            agent = open_peer(folder, read_identity(folder), clock=host.clock, defer_key=True)
+            agent = _open_beside(host, folder)
         except HomeError:
             continue
         with closing(agent.home):

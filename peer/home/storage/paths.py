@@ -209,6 +209,7 @@ START_AGAIN_REMEDY = (
     "`knowledge export DIR`, `connect --remove` and `schedule remove --all`; then move that home "
     "away, and with this version run `peer setup` and `peer knowledge import DIR`"
 )
+SIMULATED_SHARE = "memory"  # A real location is an absolute path or a URL.
 MAX_FORMER_PATHS = 8
 SANDBOX_FOLDER_PREFIX = "peer-box-"  # Of the temporary directories that tasks can write.
 DOCUMENTS_FOLDER = "documents"  # A steward's copies of the documents that it signed.
@@ -258,6 +259,11 @@ class Identity:
     def address(self) -> str:
         """The full address, `name@cluster`."""
         return f"{self.name}@{self.cluster}"
+
+    @property
+    def is_simulated(self) -> bool:
+        """Whether it is a peer of `peer simulate`, which must not depend on the real machine."""
+        return self.share == SIMULATED_SHARE
 
     @property
     def reached_cluster(self) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
+from peer.home.storage import Home
 from peer.trust.governance.pinning import format_root_fingerprint
 from soma_protocol import limits
 from soma_protocol.errors import (
@@ -23,6 +24,7 @@ from soma_protocol.governance.trust import build_root_trust
 from soma_protocol.governance.verify import (
     UNSUPPORTED_ROOT_RULES,
     StewardDocument,
+    verify_first_root,
     verify_next_root,
 )
 from soma_protocol.signing import is_same_fingerprint, parse_envelope
@@ -68,6 +70,18 @@ def fetch_root_chain(
             f"this network's root fingerprint is {format_root_fingerprint(last)}, not {pin}; check "
             "the path and the fingerprint for typos, or ask a steward"
         )
+    return chain
+
+
+def load_root_chain(home: Home) -> list[StewardDocument]:
+    """Return the roots that a peer trusts, from version 1 to the newest."""
+    first, *later = sorted(home.documents.list_by_type(ROOT), key=lambda stored: stored.number)
+    chain = [verify_first_root(first.data)]
+    for stored in later:
+        last = chain[-1]
+        assert isinstance(last.body, Root)
+        trust = build_root_trust(chain[0].hash, last.body, last.hash)
+        chain.append(verify_next_root(stored.data, trust))
     return chain
 
 
