@@ -574,6 +574,33 @@ class Handover:
     needs_folder: bool = False
 
 
+@record(kw_only=True)
+class StoppedCall:
+    """The `digest` of a changing call, its time, and whether it has certainly taken effect."""
+
+    digest: ItemId
+    at: Millis
+    is_done: bool
+
+
+@record(kw_only=True)
+class Stopped:
+    """The body with which a machine tells an agent that it has stopped running it.
+
+    Attributes:
+        term: The agent's term that the machine has seen.
+        has_worked: Whether it has had a turn or made a call since that term's `copy_at`.
+        calls: The newest of those calls.
+        inputs: The digests of the newest inputs of those turns.
+    """
+
+    kind: ClassVar[str] = "stopped"
+    term: Count
+    has_worked: bool
+    calls: Annotated[tuple[StoppedCall, ...], AtMost(limits.handled_ids_max)] = ()
+    inputs: Annotated[tuple[ItemId, ...], AtMost(limits.handled_ids_max)] = ()
+
+
 ControlAction = Literal[
     "pause", "resume", "cancel", "retry", "tell", "answer", "reject", "show", "log", "diff"
 ]
@@ -751,6 +778,7 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         UserDecision,
         Handled,
         Handover,
+        Stopped,
         Control,
         ControlResult,
         Listing,

@@ -15,7 +15,7 @@ from peer.agents.turns.cancellation import GIVEN_BACK, cancel_request, is_given_
 from peer.agents.turns.causes import list_own_replies
 from peer.agents.turns.states import apply_event, load_state
 from peer.agents.turns.store import CANCELLING, Request, TurnStore
-from peer.agents.turns.succession import find_origin_ms
+from peer.agents.turns.succession import may_be_served
 from peer.bus.mail.sender import find_message, list_passed
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -168,11 +168,10 @@ def _give_back(agent: LocalPeer, request: Request) -> SignalStep | None:
     if any(turn.outcome == "running" for turn in turns):
         return None
     causes = store.list_request_causes(request.id)
-    doubt_until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
     journal = agent.home[JournalStore]
     if (
         len(causes) != 1  # Another member would get neither the replies nor the outcomes.
-        or find_origin_ms(agent, causes[0]) <= doubt_until_ms
+        or may_be_served(agent, causes[0])
         or any(turn.changes or turn.outcome == "done" for turn in turns)
         or any(
             entry.kind not in (NOTICE, READ)

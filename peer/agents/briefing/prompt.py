@@ -146,7 +146,8 @@ _LINKED_HINT = """\
 . Rate each one that you find right, outdated or wrong; that decides what your team sees"""
 
 _DOUBT_NOTICE = """\
-Because of a restore, a repair or a move, you may have begun this work without a record. \
+Because of a restore, a repair or a move, you may have begun this work without a record, \
+or may also be doing it on another machine. \
 Check what is already done. Changes to your files may be lost, even those listed above; redo the \
 missing ones. Each changing call to a connection for this work is held for your owner's approval."""
 

@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 
 from peer.agents.connections.actions import attach_journal, describe_call
+from peer.agents.connections.doubt import describe_rival_call, describe_rivals
 from peer.agents.connections.fields import (
     Field,
     correct_call,
@@ -184,7 +185,8 @@ def decide_call(
     """
     with agent.home.db.atomic(durable=True):
         current = agent.home[CallStore].find(call.id)
-        if current is None or (current.state, current.send_count) != (call.state, call.send_count):
+        shown = (call.state, call.send_count, call.reason)
+        if current is None or (current.state, current.send_count, current.reason) != shown:
             raise UsageError("this call has already been decided", "see `peer approve`")
         if corrected is not None and corrected != current.call:
             original = current.original
@@ -392,6 +394,9 @@ def _list_notes(
     agent: LocalPeer, connection: Connection | None, call: StoredCall, *, has_new_reply: bool
 ) -> Iterator[str]:
     """Yield the facts that the owner should know before deciding about a call."""
+    rival = describe_rival_call(agent.home, call) or describe_rivals(agent.home)
+    if rival and (call.is_in_doubt or rival not in call.reason):
+        yield rival
     if call.is_in_doubt and find_unconfirmed_mail(agent, call):
         yield "it has probably arrived, even if Sent lacks it; deny this to count it as sent"
     elif call.reason == HELD_BY_SERVICE:

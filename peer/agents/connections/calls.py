@@ -30,7 +30,7 @@ from peer.agents.connections.approvals import (
     clear_problem,
     report_problem,
 )
-from peer.agents.connections.doubt import explain_doubt, list_unread_for_call
+from peer.agents.connections.doubt import explain_doubt, list_unread_for_call, record_held_rule
 from peer.agents.connections.fetching import fetch_from_mailboxes, fetch_from_requester
 from peer.agents.connections.fields import parse_readable_fields
 from peer.agents.connections.kept_servers import find_request_id
@@ -46,6 +46,7 @@ from peer.agents.connections.permissions import (
 )
 from peer.agents.connections.reply_files import ReplyFolder, keep_reply, load_reply
 from peer.agents.connections.results import CallResult
+from peer.agents.connections.rivals import ask_about_rivals
 from peer.agents.connections.rules import list_suspended_rules, match_rules
 from peer.agents.connections.secrets import mask_files, mask_text
 from peer.agents.connections.states import (
@@ -207,6 +208,7 @@ class ConnectionClient:
         if stored.state == "sending":
             stored, reply = self._send_stored(stored)
         announce_calls(agent)
+        ask_about_rivals(agent)
         return attempt.folder.deliver(_build_result(self._agent, stored, attempt), reply)
 
     def _fetch_input(self, call: Call, request_id: str) -> str:
@@ -390,7 +392,7 @@ class ConnectionClient:
         """Return a new call with the rule that lets it pass, or else as a held one."""
         agent, call = self._agent, new.call
         store = agent.home[CallStore]
-        doubt = explain_doubt(agent, call, turn, partial(self._is_known, attempt)) or gap
+        doubt = explain_doubt(agent, new, turn, partial(self._is_known, attempt)) or gap
         verdict = self._match_rules(call, turn)
         if verdict.rule is not None and not doubt:
             return new._replace(rule_hash=hash_rule(verdict.rule))
@@ -408,6 +410,8 @@ class ConnectionClient:
                 f"the call needs approval, but {count} already wait for that",
                 "end your turn, and make it when they are decided",
             )
+        if verdict.rule is not None:
+            record_held_rule(agent.home)
         held = new._replace(
             state="held",
             reason=doubt,

@@ -1,10 +1,11 @@
 """Find the changing calls that may have been made already, or corrected (CALL-7, CALL-14).
 
 Such a call is *in doubt*: `allow` does not cover it, so the owner is asked. `explain_doubt` checks
-five situations in this order.
+six situations in this order.
 
 | Situation                                          | Calls in doubt                            |
 |----------------------------------------------------|-------------------------------------------|
+| Another machine may still run the agent (`rivals`) | All                                       |
 | Records may be lost; see `begin_doubt`             | All for earlier input, and those of each  |
 |                                                    | routine's first run that makes any        |
 | An earlier attempt made calls that are not matched | Those to the same connection              |
@@ -14,8 +15,8 @@ five situations in this order.
 | The request has an unread message or mail, or its  | All                                       |
 | requester an unread chat line                      |                                           |
 
-The first kind of doubt passes to the messages and reminders of such work, which may be repetitions
-too. A call whose outcome is unknown never counts as matched for its own endpoint.
+The first two kinds pass to the messages and reminders of such work, which may be repetitions too.
+A call whose outcome is unknown never counts as matched for its own endpoint.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCa
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Rule
 from peer.agents.routines.store import RoutineStore, StoredRoutine
+from peer.agents.turns.rivals import compute_digest, list_rivals, load_rivalry, save_rivalry
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.agents.turns.succession import mark_first_run, may_be_begun
 from peer.agents.turns.unread import find_first_failure
@@ -35,31 +37,34 @@ from peer.home.storage import Home, state_keys
 from peer.home.text import format_minute, format_timestamp
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS
+from soma_protocol.records import replace
 
 _REWORDED = "it could repeat an earlier call of this request in other words"
 _REPEATED = "an identical call was already made for this request"
 _DENIED = "an identical call was denied for this request"
 _HANDED_DOWN = "its requester was restored, repaired or moved, and may have asked for this before"
 _AFTER_FAILURE = "an earlier run of this routine made such a call, and then failed"
+_MAX_TIME_MS = 1 << 45  # A later one has no date.
 
 
 def explain_doubt(
-    agent: LocalPeer, call: Call, turn: TurnRecord, is_known: Callable[[StoredCall], bool]
+    agent: LocalPeer, new: StoredCall, turn: TurnRecord, is_known: Callable[[StoredCall], bool]
 ) -> str:
     """Return why a turn's new call is in doubt, or "". Requires the transaction that stores it.
 
     Args:
         agent: The agent.
-        call: The call.
+        new: The call.
         turn: The running turn.
         is_known: Tells whether the present attempt knows of one of its journal's calls.
     """
-    store = agent.home[CallStore]
+    store, call = agent.home[CallStore], new.call
     routine, subject = _find_run(agent, turn.journal_id)
     if may_be_begun(agent, turn.journal_id):
         mark_first_run(agent, turn.journal_id)
         until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
-        return _describe_loss(until_ms) if until_ms else _HANDED_DOWN
+        loss = _describe_loss(agent.home, until_ms) if until_ms else _HANDED_DOWN
+        return describe_rival_call(agent.home, new) or loss
     for earlier in store.list_in_journal(turn.journal_id):
         has_effect = earlier.send_count or earlier.state in OPEN_STATES
         is_unmatched = earlier.connection == call.connection and not is_known(earlier)
@@ -112,8 +117,42 @@ def _find_run(agent: LocalPeer, journal_id: int) -> tuple[StoredRoutine, str]:
     return StoredRoutine(""), ""
 
 
-def _describe_loss(until_ms: int) -> str:
+def list_call_digests(call: StoredCall) -> list[str]:
+    """Return the names of a call in a stop report, as it was made and as it was corrected."""
+    return [compute_digest(*form) for form in dict.fromkeys((call.original, call.call))]
+
+
+def describe_rival_call(home: Home, call: StoredCall) -> str:
+    """Return a clause if a replaced host has reported an identical call, or else ""."""
+    digests = list_call_digests(call)
+    matches = [entry for entry in load_rivalry(home).calls if entry.call.digest in digests]
+    if not matches:
+        return ""
+    latest = max(matches, key=lambda entry: (entry.call.is_done, entry.call.at))
+    time = format_timestamp(min(latest.call.at, _MAX_TIME_MS))
+    if latest.call.is_done:
+        return f"{latest.machine} HAS MADE an identical call at {time}, before it stopped the agent"
+    return f"{latest.machine} HAS SENT an identical call at {time}, and got no result"
+
+
+def describe_rivals(home: Home) -> str:
+    """Return a clause if other machines may still run an agent, or else ""."""
+    machines = " or ".join(list_rivals(home))
+    return machines and f"{machines} may have made this call, because it had not stopped the agent"
+
+
+def record_held_rule(home: Home) -> None:
+    """Have the owner asked about the rivals, which have kept a rule from covering a call."""
+    if rivals := list_rivals(home):
+        rivalry = load_rivalry(home)
+        stops = (replace(stop, is_asked=stop.machine in rivals) for stop in rivalry.awaited)
+        save_rivalry(home, replace(rivalry, awaited=tuple(stops)))
+
+
+def _describe_loss(home: Home, until_ms: int) -> str:
     # With the time, each loss gives an approval a new ID, to which no earlier decision applies.
+    if rivals := describe_rivals(home):
+        return f"{rivals} ({format_timestamp(until_ms)})"
     return (
         "the agent may have made this call already, before it was restored, repaired or moved"
         f" ({format_timestamp(until_ms)})"
@@ -140,7 +179,8 @@ def begin_doubt(home: Home, until_ms: int, *, has_all_calls: bool = False) -> No
     store = home[CallStore]
     store.revoke_unused_approvals()
     for call in store.list_open():
-        doubted = call._replace(reason=_describe_loss(until_ms), is_announced=False, sent_at=0)
+        reason = _describe_loss(home, until_ms)
+        doubted = call._replace(reason=reason, is_announced=False, sent_at=0)
         if call.state in ("approved", "unknown"):
             doubted = doubted._replace(state="unknown", send_count=call.send_count + 1)
             doubted = doubted._replace(changed_at=until_ms)
@@ -148,6 +188,20 @@ def begin_doubt(home: Home, until_ms: int, *, has_all_calls: bool = False) -> No
     for cause in home[TurnStore].list_causes("awaited"):
         if cause.kind == CALL and store.find(cause.subject) is None:
             home[TurnStore].save_cause(cause._replace(state="arrived"))
+
+
+def extend_doubt(home: Home, until_ms: int, *, has_worked: bool) -> None:
+    """Doubt the inputs up to the end of a rival. The records of this machine's calls stay valid.
+
+    Args:
+        home: The agent's database, in a transaction.
+        until_ms: The wall-clock time.
+        has_worked: Whether the rival may have used up limits, or have done the work of routines.
+    """
+    home.state.put(state_keys.DOUBT_UNTIL, max(until_ms, home.state.get(state_keys.DOUBT_UNTIL)))
+    if has_worked:
+        home.state.put(state_keys.CALLS_LOST_UNTIL, until_ms)
+        home[RoutineStore].doubt_next_runs(with_reminders=True)
 
 
 def redate_doubt(agent: LocalPeer) -> None:

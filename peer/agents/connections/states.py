@@ -31,6 +31,7 @@ from peer.agents.definition.config import SENDING_TOOLS, load_agent_config
 from peer.agents.definition.rules import hash_rule
 from peer.agents.journal.store import STEERING, JournalStore
 from peer.agents.turns.outcomes import continue_requests
+from peer.agents.turns.rivals import list_rivals
 from peer.agents.turns.states import TRANSITIONS, apply_event
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.agents.turns.unread import list_corrections_after, list_unread
@@ -243,6 +244,8 @@ def explain_lost_permission(agent: LocalPeer, call: StoredCall) -> str:
         connection = find_connection(agent, call.connection)
         if connection is None or call.rule_hash not in map(hash_rule, connection.allow):
             return "its rule is revoked or changed"
+        if list_rivals(agent.home):
+            return "another machine may still run the agent"
     elif turn and (cause := store.find_cause(CALL, call.subject)):
         later = _omit_shown_mails(agent, call.call, turn, list_corrections_after(agent, cause))
         # With the time, each correction gives the approval a new ID.

@@ -27,6 +27,7 @@ from peer.agents.routines.runs import list_open_runs
 from peer.agents.routines.store import RoutineStore
 from peer.agents.runner.launcher import end_dead_turn
 from peer.agents.standby_record import Standby, find_live_standby, save_standby
+from peer.agents.turns.rivals import add_rivals, list_rivals, save_rivals
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore
 from peer.bus.delivery.hooks import ITEM_RECEIVERS
@@ -161,13 +162,13 @@ def _fill_home(host: LocalPeer, plan: MovePlan, standby: Standby | None, databas
 
 def _record_rivals(agent: LocalPeer, host: LocalPeer, plan: MovePlan, *, has_spare: bool) -> None:
     """Record the other machines that may still run an agent (STANDBY-5)."""
-    state, member = agent.home.state, plan.member
-    rivals = {*(state.get(state_keys.RIVAL_HOSTS) or "").split()}
-    if host.name in rivals:  # The copy lacks the calls that this machine has made meanwhile.
-        begin_doubt(agent.home, host.clock.wall_ms())
+    home, member = agent.home, plan.member
+    if host.name in (rivals := {*list_rivals(home)}):
+        save_rivals(home, rivals - {host.name})
+        begin_doubt(home, host.clock.wall_ms())  # The copy lacks this machine's latest calls.
     if has_spare and not plan.is_final:
-        rivals.update(entry.host or member.host for entry in member.live_keys)
-    state.put(state_keys.RIVAL_HOSTS, " ".join(sorted(rivals - {host.name})) or None)
+        machines = {entry.host or member.host for entry in member.live_keys}
+        add_rivals(home, machines - {host.name}, member.term + 1)
 
 
 def _sign_term(host: LocalPeer, agent: LocalPeer, plan: MovePlan, standby: Standby) -> None:

@@ -76,6 +76,7 @@ STATE_KEYS = (
     state_keys.DOUBT_UNTIL,
     state_keys.CALLS_LOST_UNTIL,
     state_keys.RIVAL_HOSTS,
+    state_keys.RIVALRY,
 )
 # The cursor moves with every item, so it is copied but not tracked.
 _STATE_NAMES = tuple(key.name for key in (*STATE_KEYS, state_keys.TURN_ITEM_CURSOR))

@@ -90,11 +90,8 @@ def locate_calling_turn(peer: LocalPeer) -> str:
 def update_agent(peer: LocalPeer) -> None:
     """End a turn whose process has died, collect causes, and record the state for the heartbeat."""
     end_dead_turn(peer)
-    if peer.home.state.has(state_keys.AGENT_UNFINISHED_UNDO):
-        from peer.agents.snapshots.undo import recover_undo
-
-        with suppress(SomaError):  # The agent's state names the command that shows the error.
-            recover_undo(peer)
+    _finish_undo(peer)
+    _review_other_hosts(peer)
     item_cursor = peer.home.state.get(state_keys.TURN_ITEM_CURSOR)
     with peer.home.transaction(durable=False):
         if get_authorization(peer).may_act:
@@ -139,6 +136,21 @@ def update_agent(peer: LocalPeer) -> None:
         from peer.agents.connections.approvals import announce_calls
 
         announce_calls(peer)
+
+
+def _finish_undo(peer: LocalPeer) -> None:
+    if peer.home.state.has(state_keys.AGENT_UNFINISHED_UNDO):
+        from peer.agents.snapshots.undo import recover_undo
+
+        with suppress(SomaError):  # The agent's state names the command that shows the error.
+            recover_undo(peer)
+
+
+def _review_other_hosts(peer: LocalPeer) -> None:
+    if peer.home.state.has(state_keys.RIVAL_HOSTS) and get_authorization(peer).may_act:
+        from peer.agents.connections.rivals import review_rivals
+
+        review_rivals(peer)
 
 
 def _list_unserved_goals(peer: LocalPeer) -> list[str]:

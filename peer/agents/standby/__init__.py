@@ -6,6 +6,7 @@
     evidence     Tell a dead host from a standby that is cut off, and find work that is due.
     approval     Ask the owner for a takeover that is not safe.
     step_down    Stop an agent whose other key has taken over, and become its standby.
+    stop_report  Tell the agent and its owner what it has done here since the takeover.
     review       The tick's step, which uses all of these.
 
 `peer.agents.standby_record` stores the state that they share.

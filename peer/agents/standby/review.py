@@ -23,6 +23,7 @@ from peer.agents.standby import evidence
 from peer.agents.standby.approval import build_takeover
 from peer.agents.standby.readiness import check_standby, record_problem, review_plan
 from peer.agents.standby.step_down import must_step_down, step_down
+from peer.agents.standby.stop_report import report_unused_term
 from peer.agents.standby_record import (
     Standby,
     find_standby,
@@ -72,7 +73,7 @@ def _review_agent(host: LocalPeer, name: str) -> None:
     elif state in ("retired", "compromised") or not member.active:
         identities.delete_standby(host, name)
     else:
-        _watch_host(host, member, stored)
+        _watch_host(host, member, report_unused_term(host, member, stored))
 
 
 def _watch_host(host: LocalPeer, member: Member, stored: Standby) -> None:

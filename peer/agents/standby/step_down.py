@@ -18,11 +18,13 @@ from peer.agents.replication.send import keep_own_copy
 from peer.agents.runner.launcher import end_dead_turn
 from peer.agents.standby.evidence import is_unresponsive
 from peer.agents.standby.grants import build_confirmation
+from peer.agents.standby.stop_report import report_stop
 from peer.agents.standby_record import Standby, save_standby
 from peer.home import lock
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.governance.documents import Member
 
@@ -50,8 +52,10 @@ def step_down(host: LocalPeer, member: Member) -> bool:
                 return False
             refresh_documents(agent)  # Once it has the term, its turn ends and it sends no call.
             end_dead_turn(agent)
-            if is_at_work(agent):
+            own_view = get_authorization(agent).find_member(member.name)
+            if is_at_work(agent) or identities.get_key_state(own_view, folder) == "active":
                 return False
+            report_stop(host, agent, member)
             standby = _build_record(host, agent, member)
             with host.home.transaction():
                 host.home.state.put(state_keys.FORMER_DIRECTORY[member.name], standby.directory)

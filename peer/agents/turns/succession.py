@@ -8,6 +8,7 @@ All functions that write require a transaction.
 
 from __future__ import annotations
 
+from peer.agents.turns.rivals import compute_digest, list_rivals, load_rivalry
 from peer.agents.turns.states import UNFINISHED_INPUT_STATES, apply_event
 from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import find_message, load_readable_head
@@ -25,15 +26,25 @@ _FIRST_CHECK_MS = 10 * 60_000  # A watched folder's earlier files are found with
 
 def may_be_begun(agent: LocalPeer, journal_id: int) -> bool:
     """Return whether a journal's work may have been done, with the record of it lost (CALL-7)."""
-    until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
     store = agent.home[TurnStore]
     inputs = store.list_inputs(journal_id)
     # A reply may do the work of an input that seems unfinished only because its end is lost.
     request_ids = {cause.request_id for cause in inputs}
     unfinished = store.list_causes(*UNFINISHED_INPUT_STATES)
-    return any(
-        _is_marked(agent, cause) or 0 < until_ms >= find_origin_ms(agent, cause)
+    return bool(list_rivals(agent.home)) or any(
+        _is_marked(agent, cause) or may_be_served(agent, cause)
         for cause in {*inputs, *(each for each in unfinished if each.request_id in request_ids)}
+    )
+
+
+def may_be_served(agent: LocalPeer, cause: Cause) -> bool:
+    """Return whether another machine, or a lost database, may have had a turn for an input."""
+    until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
+    return bool(until_ms) and (
+        bool(list_rivals(agent.home))
+        or until_ms >= find_origin_ms(agent, cause)
+        # The clock of its sender or of its mail server may be ahead.
+        or compute_digest(cause.kind, cause.subject) in load_rivalry(agent.home).inputs
     )
 
 

@@ -265,10 +265,12 @@ PREDECESSOR_KEY = TextKey("predecessor_key")  # The key that a moved agent repla
 DOUBT_UNTIL = IntKey("doubt_until")  # Records of the work before this time may be lost.
 CALLS_LOST_UNTIL = IntKey("calls_lost_until")  # The same, except for a move that was handed over.
 RIVAL_HOSTS = TextKey("rival_hosts")  # The machines that may still run the agent, as words.
+RIVALRY = TextKey("rivalry")  # See `peer.agents.turns.rivals`.
 DOUBT_AWAITS_ADMISSION = IntKey("doubt_awaits_admission")  # The time of an unfinished move.
 PREDECESSOR_REMOVED_AT = IntKey("predecessor_removed_at")
 AGENT_REMOVAL = KeyFamily(TextKey, "agent_removal")  # The removed key, a space and the time.
 STANDBY = KeyFamily(BytesKey, "standby")  # See `peer.agents.standby_record`.
+REPORTED_TERM = KeyFamily(TextKey, "reported_term")  # The stopped epoch, a space and the term.
 FORMER_DIRECTORY = KeyFamily(TextKey, "former_directory")  # It has an earlier version's files.
 
 # Owned by peer.interfaces.views.

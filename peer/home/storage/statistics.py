@@ -7,7 +7,8 @@ from soma_protocol import DAY_MS, limits
 
 # No user wrote the other kinds, so their delay or loss is not reported.
 IS_REPORTED_SQL = (
-    "kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover', 'listing')"
+    "kind NOT IN ('relay', 'copies', 'inbox', 'approvals', 'handled', 'handover', 'stopped',"
+    " 'listing')"
 )
 
 

@@ -42,6 +42,7 @@ from soma_protocol.messages import (
     Question,
     Relay,
     Signal,
+    Stopped,
     TaskNotifier,
     UserDecision,
 )
@@ -195,6 +196,10 @@ def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
         from peer.agents.turns import succession
 
         receiver = succession.receive_item
+    elif pending.kind == Stopped.kind and is_agent_home(peer.home):
+        from peer.agents.connections.rivals import receive_report
+
+        receiver = receive_report
     elif pending.kind in (Control.kind, Listing.kind, Signal.kind):
         from peer.agents.requests import signals
 

@@ -105,6 +105,7 @@ REMOTE_KIND = "remote"  # A copy of an approval that is open on another machine 
 RULE_KIND = "rule"  # A rule of an agent. It is never open, and denying it revokes it.
 ADMISSION_KIND = "admission"  # A new agent on a machine without the steward's key.
 TAKEOVER_KIND = "takeover"  # An agent whose host seems dead, on its standby.
+RIVAL_KIND = "rival"  # Whether the silent machine from which an agent was taken over is off.
 TEAM_KIND = "team"  # All the acceptances that the definitions of the user's agents imply.
 REPORT_KIND = "report"  # A host's part of those definitions. It only travels, and is never listed.
 UNUSED_KIND = "unused"  # An approved call that has not been made. Denying it revokes the approval.
@@ -116,6 +117,7 @@ _CORE_KINDS = {
     "holder": "peer.agents.bindings:HolderApprovals",
     "outlet": "peer.agents.turns.senders:OutletApprovals",
     "proposed_change": "peer.agents.proposals.lifecycle:ProposalApprovals",
+    RIVAL_KIND: "peer.agents.connections.rivals:RivalApprovals",
     RULE_KIND: "peer.agents.connections.rule_approvals:RuleApprovals",
     "routine": "peer.agents.routines.approvals:RoutineApprovals",
     "sender": "peer.agents.turns.senders:SenderApprovals",

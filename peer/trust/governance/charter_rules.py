@@ -47,6 +47,7 @@ from soma_protocol.messages import (
     Sharing,
     Signal,
     StewardApproval,
+    Stopped,
     UserDecision,
 )
 from soma_protocol.names import describe_scope
@@ -66,6 +67,7 @@ EXEMPT_KINDS: Final = frozenset(
         UserDecision.kind,
         Handled.kind,
         Handover.kind,
+        Stopped.kind,
         Control.kind,
         ControlResult.kind,
         Listing.kind,  # It goes only to the peers to which its question may go.

@@ -431,6 +431,7 @@ def test_item_of_unknown_kind_is_not_in_the_inbox() -> None:
         "decision",
         "handled",
         "handover",
+        "stopped",
         "control",
         "control-result",
         "listing",

@@ -570,7 +570,7 @@ class MessageStore(Store):
         return self._select(
             "item.state <> 'cancelled'"
             " AND item.kind NOT IN ('relay', 'copies', 'sharing', 'approvals', 'decision',"
-            " 'handled', 'handover', 'listing', 'signal', 'inbox')"
+            " 'handled', 'handover', 'stopped', 'listing', 'signal', 'inbox')"
             f" AND {where}",
             *values,
         )

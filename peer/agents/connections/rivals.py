@@ -1,0 +1,168 @@
+"""End the doubt about a machine that may still have run an agent (STANDBY-5, STANDBY-6).
+
+| Event                             | Inputs up to then | Daily limits and routines' next runs |
+|-----------------------------------|-------------------|--------------------------------------|
+| It reports that it has not worked | Stay in doubt     | As after the takeover                |
+| It reports that it has worked     | Stay in doubt     | Start again, as after a move         |
+| It is revoked, or confirmed off   | Stay in doubt     | Start again, as after a move         |
+
+A machine that was confirmed off may still report. Open approvals keep their IDs, except for the
+calls that a report names.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from peer.agents.connections.doubt import describe_rival_call, extend_doubt
+from peer.agents.connections.states import hold_again, save_call
+from peer.agents.connections.store import CallStore
+from peer.agents.peers import iter_hosted_agents, open_host
+from peer.agents.turns.rivals import (
+    AwaitedStop,
+    RivalCall,
+    list_rivals,
+    load_rivalry,
+    save_rivalry,
+    save_rivals,
+)
+from peer.home.local_peer import LocalPeer
+from peer.trust.approvals.kinds import (
+    RIVAL_KIND,
+    ApprovalKind,
+    build_approval,
+    load_salt,
+    request_update,
+    require_approval,
+    store_decision,
+)
+from peer.trust.approvals.store import Approval
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import limits
+from soma_protocol.errors import HomeError, UsageError
+from soma_protocol.messages import Item, Stopped
+from soma_protocol.records import replace
+
+
+def receive_report(agent: LocalPeer, item: Item, audience: str) -> None:
+    """Apply an item of the kind `stopped` if the agent awaits it. Requires a transaction."""
+    report, rivalry = item.body, load_rivalry(agent.home)
+    assert isinstance(report, Stopped)
+    machine = agent.short_name(item.head.author)
+    awaited = [
+        stop for stop in rivalry.awaited if stop.machine != machine or stop.term > report.term
+    ]
+    if audience != agent.address or len(awaited) == len(rivalry.awaited):
+        return
+    calls = (*rivalry.calls, *(RivalCall(machine=machine, call=call) for call in report.calls))
+    inputs = (*rivalry.inputs, *report.inputs)
+    newest = slice(-limits.handled_ids_max, None)
+    save_rivalry(
+        agent.home,
+        replace(rivalry, awaited=tuple(awaited), calls=calls[newest], inputs=inputs[newest]),
+    )
+    if report.has_worked or machine in list_rivals(agent.home):
+        _end_rival(agent, machine, has_worked=report.has_worked)
+    _hold_reported_calls(agent)
+
+
+def _end_rival(agent: LocalPeer, machine: str, *, has_worked: bool) -> None:
+    save_rivals(agent.home, {*list_rivals(agent.home)} - {machine})
+    extend_doubt(agent.home, agent.clock.wall_ms(), has_worked=has_worked)
+
+
+def _hold_reported_calls(agent: LocalPeer) -> None:
+    """Give each waiting call that a report names a new approval, which says so."""
+    store = agent.home[CallStore]
+    for call in store.list_unused_approvals(agent.clock.wall_ms()):
+        if describe_rival_call(agent.home, call):
+            store.save(call._replace(approved_until=0))
+    for call in store.list_open():
+        reason = describe_rival_call(agent.home, call)
+        if reason in ("", call.reason) or call.state == "sending":
+            continue
+        if call.is_in_doubt:
+            unknown = call._replace(state="unknown", reason=reason, sent_at=0)
+            save_call(agent, unknown._replace(is_approved=False, is_announced=False))
+        else:
+            hold_again(agent, call, reason)
+
+
+def review_rivals(agent: LocalPeer) -> None:
+    """End the rivals that are revoked or confirmed off, and ask about those that hold calls."""
+    authorization = get_authorization(agent)
+    for machine in list_rivals(agent.home):
+        if machine not in authorization.active_members:
+            with agent.home.transaction():
+                rivalry = load_rivalry(agent.home)  # Its name may pass to another machine.
+                awaited = tuple(stop for stop in rivalry.awaited if stop.machine != machine)
+                save_rivalry(agent.home, replace(rivalry, awaited=awaited))
+                _end_rival(agent, machine, has_worked=True)
+    ask_about_rivals(agent)
+
+
+def ask_about_rivals(agent: LocalPeer) -> None:
+    """Ask the owner whether the rivals that hold calls are off, and apply a stored approval."""
+    for stop in _list_asked(agent):
+        with suppress(HomeError), open_host(agent) as host:  # The next tick repeats it.
+            if require_approval(host, _build_approval(host, agent, stop)):
+                _confirm_off(agent, stop)
+
+
+def _confirm_off(agent: LocalPeer, stop: AwaitedStop) -> None:
+    with agent.home.transaction():
+        if stop in _list_asked(agent):  # Its report may just have come.
+            _end_rival(agent, stop.machine, has_worked=True)
+
+
+def _list_asked(agent: LocalPeer) -> list[AwaitedStop]:
+    rivals = list_rivals(agent.home)
+    awaited = load_rivalry(agent.home).awaited if rivals else ()
+    return [stop for stop in awaited if stop.is_asked and stop.machine in rivals]
+
+
+def _build_approval(host: LocalPeer, agent: LocalPeer, stop: AwaitedStop) -> Approval:
+    name, machine = agent.name, stop.machine
+    approval = build_approval(
+        host,
+        RIVAL_KIND,
+        f"{name}/{machine}",
+        f"{name} needs approval for each call, because {machine} may still run it",
+        f"confirm that {machine} is off",
+        content=[stop.term, load_salt(host)],
+        agent=name,
+    )
+    notes = (
+        f"approve ONLY if {machine} is off; if it is merely cut off, calls can be made twice",
+        "rules then cover new requests again, and the calls that wait still need their approvals",
+        f"if you deny this, calls are held until {machine} returns or is revoked",
+    )
+    return replace(approval, notes=notes)
+
+
+class RivalApprovals(ApprovalKind):
+    """The silent machines that keep the rules of this machine's agents from covering calls."""
+
+    is_shared = True
+
+    def list_approvals(self) -> Iterator[Approval]:
+        """Yield the approval of each such machine and agent."""
+        for agent in iter_hosted_agents(self.peer):
+            yield from (_build_approval(self.peer, agent, stop) for stop in _list_asked(agent))
+
+    def decide(self, approval: Approval) -> None:
+        """Store the decision, and let rules cover new work if it is an approval.
+
+        Raises:
+            UsageError: The question has ended.
+        """
+        for agent in iter_hosted_agents(self.peer):
+            for stop in _list_asked(agent):
+                if _build_approval(self.peer, agent, stop).id == approval.id:
+                    store_decision(self.peer, approval)
+                    if approval.state == "approved":
+                        _confirm_off(agent, stop)
+                    request_update(self.peer)
+                    return
+        raise UsageError("this question no longer waits for a decision", "see `peer approve`")

@@ -1,0 +1,87 @@
+"""Store what an agent knows of the other machines that may have run it since a takeover.
+
+Such a machine is a *rival* until it has reported its stop, is revoked, or is confirmed off
+(`peer.agents.connections.rivals`). The record travels with the agent's copies, so a rival outlasts
+later takeovers and moves. All functions that write require a transaction.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection
+from hashlib import sha256
+
+from peer.home.storage import Home, state_keys
+from soma_protocol import canonical, wire
+from soma_protocol.errors import RuleError
+from soma_protocol.messages import StoppedCall
+from soma_protocol.records import record, replace
+
+
+@record(kw_only=True)
+class AwaitedStop:
+    """A machine that has yet to report its stop, even if it is confirmed off.
+
+    Attributes:
+        term: The term that has replaced it. A report for an earlier one is about another stop.
+        is_asked: Whether it has kept a rule from covering a call, so that the owner is asked.
+    """
+
+    machine: wire.PeerName
+    term: wire.Count
+    is_asked: bool = False
+
+
+@record(kw_only=True)
+class RivalCall:
+    """A call that a machine has reported."""
+
+    machine: wire.PeerName
+    call: StoppedCall
+
+
+@record(kw_only=True)
+class Rivalry:
+    """The reports that an agent awaits, and the newest `calls` and `inputs` of those that came."""
+
+    awaited: tuple[AwaitedStop, ...] = ()
+    calls: tuple[RivalCall, ...] = ()
+    inputs: tuple[wire.ItemId, ...] = ()
+
+
+def list_rivals(home: Home) -> list[str]:
+    """Return the names of the other machines that may still run an agent."""
+    return (home.state.get(state_keys.RIVAL_HOSTS) or "").split()
+
+
+def save_rivals(home: Home, machines: Collection[str]) -> None:
+    """Replace the result of `list_rivals`."""
+    home.state.put(state_keys.RIVAL_HOSTS, " ".join(sorted(machines)) or None)
+
+
+def load_rivalry(home: Home) -> Rivalry:
+    """Return an agent's record. An invalid one, from a forged copy, lets no report count."""
+    text = home.state.get(state_keys.RIVALRY)
+    try:
+        return wire.validate(Rivalry, text.encode(), "STANDBY-6") if text else Rivalry()
+    except RuleError:
+        return Rivalry()
+
+
+def save_rivalry(home: Home, rivalry: Rivalry) -> None:
+    """Store an agent's record."""
+    home.state.put(state_keys.RIVALRY, json.dumps(wire.dump(rivalry)))
+
+
+def add_rivals(home: Home, machines: Collection[str], term: int) -> None:
+    """Record the machines that may not know of a new term."""
+    rivalry = load_rivalry(home)
+    kept = [stop for stop in rivalry.awaited if stop.machine not in machines]
+    added = [AwaitedStop(machine=machine, term=term) for machine in sorted(machines)]
+    save_rivalry(home, replace(rivalry, awaited=(*kept, *added)))
+    save_rivals(home, {*list_rivals(home), *machines})
+
+
+def compute_digest(*parts: str) -> str:
+    """Return the name of a call or of an input in a report, which is the same on each machine."""
+    return canonical.encode_base32(sha256(json.dumps(parts).encode()).digest()[:16])

@@ -1,0 +1,50 @@
+"""Ask the office's agent for refunds, and see which are made or held. The default host is mini."""
+
+from __future__ import annotations
+
+import json
+
+from tests.support.agent_machines import Machine
+from tests.support.moves import take_turns
+from tests.support.standbys import Office, refund
+
+
+def take_over(office: Office, machine: Machine | None = None) -> None:
+    """Let a standby take over while only the laptop ticks besides it."""
+    machine = machine or office.mini
+    office.pass_ticks(4, office.laptop, machine)
+    assert office.find_host(machine) == machine.base.name
+
+
+def ask_refund(office: Office, order: str) -> None:
+    """Send the request for an order's refund."""
+    office.offset_ms += 1_000
+    office.ask(json.dumps({"order": order}))
+
+
+def list_made(office: Office) -> list[str]:
+    """Return the orders that the service has refunded, once for each call."""
+    return [request["order"] for request in office.requests]
+
+
+def serve(office: Office, machine: Machine | None = None) -> list[str]:
+    """Let the agent take its turns, and return `list_made`."""
+    take_turns(machine or office.mini, refund)
+    return list_made(office)
+
+
+def refund_order(office: Office, order: str, machine: Machine | None = None) -> list[str]:
+    """Ask for a refund, and return `serve`."""
+    ask_refund(office, order)
+    return serve(office, machine)
+
+
+def list_calls(office: Office, machine: Machine | None = None) -> dict[str, tuple[str, str]]:
+    """Return the ID and the notes of each held refund's approval, by its order."""
+    rows = office.list_approvals(machine or office.mini, "call")
+    return {row["fields"]["order"]: (row["id"], " ".join(row["notes"])) for row in rows}
+
+
+def list_notes(office: Office) -> list[str]:
+    """Return the notes in the owner's inbox."""
+    return [row["text"] for row in office.laptop("inbox", "--json").json if row["kind"] == "note"]
