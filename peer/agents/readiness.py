@@ -11,15 +11,18 @@ from peer.agents.definition.engine_keys import check_runner
 from peer.agents.definition.engine_options import find_engine_problem, parse_engine
 from peer.agents.definition.oauth import describe_login_fix
 from peer.agents.peers import open_host
+from peer.agents.standby.readiness import recheck_standbys
+from peer.agents.status import list_agents
 from peer.agents.turns.limits import find_obstacle
 from peer.engines.selection.engines import get_engine, lacks_login
 from peer.home.agent_facts import find_host_folder
-from peer.home.findings import Findings, finding_warn
+from peer.home.findings import Findings, finding_ok, finding_warn
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.storage import state_keys
 from peer.home.storage.paths import Identity
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.home_peers import has_agents
 from soma_protocol.errors import SomaError
 
 
@@ -32,6 +35,29 @@ def check_hosted_agents(identities: Iterable[tuple[str, Identity]]) -> Findings:
                 with closing(agent.home):
                     yield from _check_connections(agent)
                     yield from _check_turns(agent)
+
+
+def check_standbys(identities: Iterable[tuple[str, Identity]]) -> Findings:
+    """Check the machines among some peers as standbys, and their agents' standbys (STANDBY-2)."""
+    for folder, identity in identities:
+        if not find_host_folder(folder):
+            with suppress(SomaError, ValueError):  # Other checks report a damaged peer.
+                host = open_peer(folder, identity)
+                with closing(host.home):
+                    yield from _check_standbys(host)
+
+
+def _check_standbys(host: LocalPeer) -> Findings:
+    recheck_standbys(host)
+    for agent in list_agents(host) if has_agents(host) else ():
+        if standby := agent.standby:
+            check, machine = f"standby {agent.name}", standby.machine
+            if standby.is_ready:
+                yield finding_ok(check, f"{machine} is ready to take over")
+            for problem in standby.problems:
+                cause, _, remedy = problem.partition("; ")
+                place = f"on {machine}: " if standby.is_responding and machine != host.name else ""
+                yield finding_warn(check, f"{machine} is not ready: {cause}", place + remedy)
 
 
 def _check_connections(agent: LocalPeer) -> Findings:

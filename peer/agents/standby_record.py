@@ -7,6 +7,7 @@ from typing import Any
 
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.trust.approvals.kinds import request_rule_update
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import wire
 from soma_protocol.governance.documents import Member
@@ -37,7 +38,8 @@ class Standby:
         directory: The directory in which the agent would work.
         obstacles: A problem and its fix for each thing that the agent would lack here.
         wider_grants: A phrase for each grant that the owner has not confirmed here.
-        checked: The facts from which these two were last computed.
+        checked: Identifies the facts from which these two were last computed, or is "".
+        is_scheduled: Whether a job or a service ticks this machine. A tick does not need that.
         alone_at: The latest tick in which this machine had no sign of any third one.
         unsure_at: When it stepped down for a host that still seemed dead, or 0.
         loss: Identifies the host's present silence while the owner is asked about it, or "".
@@ -52,6 +54,7 @@ class Standby:
     obstacles: tuple[str, ...] = ()
     wider_grants: tuple[str, ...] = ()
     checked: str = ""
+    is_scheduled: bool = True
     alone_at: int = 0
     unsure_at: int = 0
     loss: str = ""
@@ -73,8 +76,16 @@ def list_standbys(host: LocalPeer) -> list[Standby]:
 
 
 def save_standby(host: LocalPeer, standby: Standby) -> None:
-    """Store a record. Requires a transaction."""
+    """Store a record, and tell the other machines of any news. Requires a transaction."""
+    stored = find_standby(host, standby.name)
+    if stored is None or _select_news(stored) != _select_news(standby):
+        request_rule_update(host)
     host.home.state.put(state_keys.STANDBY[standby.name], json.dumps(wire.dump(standby)).encode())
+
+
+def _select_news(standby: Standby) -> object:
+    flags = (standby.is_scheduled, bool(standby.checked), bool(standby.loss))
+    return standby.key, standby.directory, standby.obstacles, standby.wider_grants, flags
 
 
 def list_spared_agents(host: LocalPeer) -> list[Member]:

@@ -32,7 +32,9 @@ from peer.agents.snapshots.changes import (
     find_snapshot_error,
     load_changes,
 )
+from peer.agents.standby_status import StandbyStatus, describe_standby
 from peer.agents.teammates.presence import Observer
+from peer.agents.turns.rivals import list_rivals
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.agents.workspace.omissions import list_omissions
 from peer.bus.health.liveness import UNRESPONSIVE_STATES
@@ -55,6 +57,7 @@ from peer.trust.governance.home_peers import has_agents, open_for_reading, open_
 from peer.trust.policy import Action, find_allowed_ids, show
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, NotFoundError, SomaError
+from soma_protocol.governance.documents import Member
 from soma_protocol.peer_documents import AgentStatus
 from soma_protocol.records import project, record, replace
 
@@ -96,6 +99,9 @@ class AgentSummary(JsonModel):
             has failed for another reason.
         snapshot_error: Likewise, why its last turn cannot be undone, with the fix, or "".
         set_aside_turn: Likewise, its last turn in 24 hours that had files set aside, or None.
+        standby: The machine that would take over, or None. Only the owner's machines know it.
+        rival_hosts: The machines that may still run it after a takeover. While there are any, no
+            rule covers its calls.
     """
 
     name: str
@@ -124,6 +130,8 @@ class AgentSummary(JsonModel):
     connection_problems: Sequence[str] = ()
     snapshot_error: str = ""
     set_aside_turn: int | None = None
+    standby: StandbyStatus | None = None
+    rival_hosts: Sequence[str] = ()
 
 
 @record
@@ -180,10 +188,13 @@ def list_agents(
         if names is not None and name not in names:
             continue
         if name in agents and _has_moved(peer, folder):
-            agents[name] = replace(agents[name], has_moved_away=True)
+            agents[name] = replace(agents[name], has_moved_away=not _is_spare(peer, folder))
         else:
             agents[name] = _describe_local_agent(peer, folder, host)
     authorization = get_authorization(peer)
+    if peer.name == host:
+        wanted = (name for name in agents if names is None or name in names)
+        agents |= {name: _add_standby(peer, agents[name]) for name in wanted}
     return [
         replace(agent, state="halted", reason="a halt is in effect")
         if authorization.get_halts_for(peer.full_address(name)) and agent.state != "offline"
@@ -191,6 +202,31 @@ def list_agents(
         for name, agent in sorted(agents.items())
         if names is None or name in names
     ]
+
+
+def _add_standby(host: LocalPeer, agent: AgentSummary) -> AgentSummary:
+    authorization = get_authorization(host)
+    roster, member = authorization.roster, authorization.find_member(agent.name)
+    if not (roster and member and member.active and roster.have_same_user(host.name, member.host)):
+        return agent
+    rivals: list[str] = []
+    if member.term:
+        with suppress(SomaError), open_agent_records(host, agent.name) as records:
+            rivals = _list_rivals(records, member) if records else []
+    return replace(agent, standby=describe_standby(host, member), rival_hosts=rivals)
+
+
+def _list_rivals(records: LocalPeer, member: Member) -> list[str]:
+    if member.spare and records.identity.key == member.spare.key:
+        return []  # The new host's first copy has yet to arrive.
+    return list_rivals(records.home)
+
+
+def _is_spare(peer: LocalPeer, folder: str) -> bool:
+    """Return whether the agent in an identity directory is about to leave a standby behind."""
+    identity = read_identity(folder)
+    member = get_authorization(peer).find_member(identity.name)
+    return member is not None and member.get_key_state(identity.key) == "spare"
 
 
 def _has_moved(peer: LocalPeer, folder: str) -> bool:

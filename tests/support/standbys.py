@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -41,6 +41,7 @@ class Office(Shop):
         monkeypatch.setattr(
             "peer.home.schedule.Schedule.compute_max_wait_ms", lambda *_: INTERVAL_MS
         )
+        monkeypatch.setattr("peer.agents.standby.readiness.is_scheduled", lambda _: True)
         super().__init__(base, monkeypatch, url, requests)
         self.mini = self.laptop.invite("mini", "--mine")
         self.machines = (self.server, self.laptop, self.mini)
@@ -88,3 +89,17 @@ def open_office(base: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Office]
     """Yield an office whose service accepts every request."""
     with serve_json(lambda _: (200, "refunded")) as (url, requests):
         yield Office(base, monkeypatch, url, requests)
+
+
+def read_standby(machine: Machine) -> Any:
+    """Return the standby of `books` as a machine lists it."""
+    rows = machine("agent", "list", "--json").json
+    return next(row["standby"] for row in rows if row["name"] == "books")
+
+
+def change_definition(office: Office, edit: Callable[[str], str]) -> None:
+    """Apply an edit of the agent's definition on the server, and let all machines learn of it."""
+    path = office.directory / "agent.toml"
+    path.write_text(edit(path.read_text()))
+    office.server("agent", "add", "books", "--yes")
+    office.pass_ticks(3)

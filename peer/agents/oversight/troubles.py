@@ -14,6 +14,7 @@ from peer.agents.assignments.dependencies import ANSWERED
 from peer.agents.board_rows import RequestSummary, format_time
 from peer.agents.requests.board import load_board
 from peer.agents.runner.launcher import describe_agent
+from peer.agents.standby_status import describe_standby
 from peer.agents.status import open_agent_records
 from peer.agents.turns.limits import is_owners_pause
 from peer.agents.turns.outcomes import ANSWER_TIMEOUT_MS
@@ -79,7 +80,7 @@ def list_troubles(host: LocalPeer, lead: str) -> list[Trouble]:
         for machine in sorted(deaths.intersection(list_own_machines(host)) - {*machines.values()})
     }
     troubles = [
-        Trouble(f"dead/{name}", f"{subject} has stopped responding.")
+        Trouble(f"dead/{name}", f"{subject} has stopped responding.{_mention_standby(host, name)}")
         for name, subject in subjects.items()
     ]
     stopped = [*dead]
@@ -100,6 +101,15 @@ def list_troubles(host: LocalPeer, lead: str) -> list[Trouble]:
         # With a key for each, a count that falls is no news.
         troubles += (Trouble(f"failures/{name}/{n}", text, True) for n in range(unknown))
     return troubles
+
+
+def _mention_standby(host: LocalPeer, name: str) -> str:
+    """Return a sentence, after a space, if a silent agent will continue on its standby, or ""."""
+    member = get_authorization(host).find_member(name)
+    standby = describe_standby(host, member) if member and member.spare else None
+    if standby is None or not standby.is_responding:
+        return ""
+    return f" Its standby {standby.machine} continues its work, or asks the owner first."
 
 
 def _load_dependencies(host: LocalPeer, lead: str) -> dict[str, tuple[Dependency, ...]]:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 
 from peer.agents import identities
+from peer.agents.definition.config import decode_agent_config, save_agent_config
 from peer.agents.moving.plan import MovePlan
 from peer.agents.standby.grants import confirm_plan
 from peer.agents.standby_record import Standby, find_standby, save_standby
@@ -13,7 +15,7 @@ from peer.bus.delivery.card import build_card
 from peer.home import keys
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import state_keys
+from peer.home.storage import create_home, state_keys
 from peer.trust.approvals.kinds import request_rule_update
 from soma_protocol.errors import HomeError, UsageError
 from soma_protocol.governance.documents import Member
@@ -79,3 +81,29 @@ def publish_spare_card(host: LocalPeer, name: str) -> None:
     identity = replace(host.identity, name=name, key=signer.key)
     card = build_card(identity, signer, host.clock, None, (host.name, host.signer), is_spare=True)
     peer_folder.write_own_file(host.share, host.name, layout.spare_card_path(host.name, name), card)
+
+
+@contextmanager
+def open_stand_in(host: LocalPeer, standby: Standby) -> Iterator[LocalPeer]:
+    """Yield a peer through which the secrets and logins of a standby can be changed.
+
+    Its database is temporary, and has only the confirmed configuration. That of the copy could
+    send a login to an address which the owner has not seen.
+    """
+    folder = identities.get_agent_folder(host, standby.name)
+    identity = replace(host.identity, name=standby.name, key=standby.key)
+    signer = keys.load_key(folder)
+    with closing(create_home(":memory:", host.entropy.random_bytes)) as home:
+        with home.transaction():
+            save_agent_config(home, decode_agent_config(standby.confirmed.config.encode()))
+        yield LocalPeer(
+            identity,
+            home,
+            host.raw_share,
+            signer,
+            host.clock,
+            host.entropy,
+            folder,
+            settings=host.settings,
+            caller=host.caller,
+        )

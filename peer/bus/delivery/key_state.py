@@ -350,11 +350,14 @@ def pause_for_clone(peer: LocalPeer, evidence: str) -> None:
 
 
 def describe_revoked_key(peer: LocalPeer) -> tuple[str, str] | None:
-    """Return (problem, fix) if the local key is retired or compromised, and None otherwise."""
+    """Return (problem, fix) if the local key is spare, retired or compromised, or else None."""
     member = get_authorization(peer).find_member(peer.name)
     state = None if member is None else member.get_key_state(peer.signer.key)
     if member is None or state in (None, "active"):
         return None
+    if state == "spare":
+        problem = f"{peer.name} continues on {member.host}"
+        return problem, "this machine becomes its standby once no turn runs; see `peer status`"
     if member.active and member.host:
         problem = f"{peer.name} has moved to {member.host}"
         return problem, f"delete its old key and secrets with `peer agent remove {peer.name}`"

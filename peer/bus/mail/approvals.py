@@ -13,14 +13,14 @@ name them. For an invited person, the machine that reads the chat signs the deci
 
 The rules of a host's agents travel in the same way, as a second set (ASK-23). Their copies are
 never open, and lack the use of a rule, so that a call causes no message. That set also has the
-records of `ApprovalKind.list_in_effect`.
+records of `ApprovalKind.list_in_effect`, and a standby's reports on its readiness.
 """
 
 from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from peer.bus.delivery.read_heartbeats import OTHER_VERSION
 from peer.bus.mail.send import send_items
@@ -365,9 +365,9 @@ def _list_in_effect(peer: LocalPeer) -> list[Approval]:
     return [approval for kind in kinds for approval in kind.list_in_effect()]
 
 
-def _list_shared_rules(peer: LocalPeer) -> list[Approval]:
+def _list_shared_rules(peer: LocalPeer, reports: Iterable[Approval]) -> list[Approval]:
     """Return the second set, which ends with the local agents' first rules, without their use."""
-    others = _list_in_effect(peer)[: limits.open_approvals_max]
+    others = [*_list_in_effect(peer), *reports][: limits.open_approvals_max]
     room = limits.open_approvals_max - len(others)
     rules = list({each.id: each for each in load_kind(peer, RULE_KIND).list_approvals()}.values())
     notes = [f"to see its use, run `peer approve --all` on {peer.name}"]
@@ -378,22 +378,22 @@ def _list_shared_rules(peer: LocalPeer) -> list[Approval]:
 
 def share_approvals(peer: LocalPeer) -> None:
     """Queue the changes to the open approvals for the user's other machines, and approvers'."""
-    _share_changes(peer, lists_rules=False)
+    _share_changes(peer, (), lists_rules=False)
 
 
-def share_rules(peer: LocalPeer) -> None:
-    """Queue for each of the user's other machines the changes to the rules. This is slow."""
-    _share_changes(peer, lists_rules=True)
+def share_rules(peer: LocalPeer, reports: Iterable[Approval] = ()) -> None:
+    """Queue for the user's other machines the changes to the rules and some reports. It is slow."""
+    _share_changes(peer, reports, lists_rules=True)
 
 
-def _share_changes(peer: LocalPeer, *, lists_rules: bool) -> None:
+def _share_changes(peer: LocalPeer, reports: Iterable[Approval], *, lists_rules: bool) -> None:
     state = peer.home.state
     stamp_keys = state_keys.SHARED_RULES if lists_rules else state_keys.SHARED_APPROVALS
     names = [
         name for name in list_own_machines(peer) if not has_left(peer, peer.full_address(name))
     ]
     if lists_rules:
-        lists = dict.fromkeys(names, _list_shared_rules(peer) if names else [])
+        lists = dict.fromkeys(names, _list_shared_rules(peer, reports) if names else [])
     else:
         lists = _select_for_machines(peer, names)
     for name in sorted({*lists, *state.list_suffixes(stamp_keys)}):

@@ -12,11 +12,13 @@ import click
 from peer.agents.connections.approvals import clear_problem
 from peer.agents.connections.login_store import list_missing_logins, load_login
 from peer.agents.connections.secrets import load_secret, save_secret
-from peer.agents.definition.config import Connection
+from peer.agents.definition.config import AgentConfig, Connection
+from peer.agents.definition.connections import describe_recipient
 from peer.agents.definition.oauth import get_redirect_uri
 from peer.agents.hosting import AgentPlan, open_agent
 from peer.agents.teams import list_missing_secrets
 from peer.home.local_peer import LocalPeer
+from peer.home.secret_files import load_connection_secrets
 from peer.interfaces.cli.prompts import ask_secret, warn_if_unmaskable
 from peer.interfaces.formatting import output
 from peer.platform.pasted_lines import LineReader, allow_long_lines
@@ -29,11 +31,8 @@ def ask_missing_secrets(host: LocalPeer, plans: Sequence[AgentPlan]) -> None:
     """Ask for the secrets that stored agents lack, if there is a terminal, and store them."""
     for key, destinations, users in list_missing_secrets(plans) if is_terminal(sys.stdin) else ():
         names = " and ".join(plan.name for plan in users)
-        purpose = f"{key} of {names} goes to the server {' and the server '.join(destinations)}"
-        output.print_note(output.sanitize_line(purpose))
-        if not (value := ask_secret(f"Paste {key}, or press Enter to skip", None, may_skip=True)):
+        if not (value := _ask_for(key, names, destinations)):
             continue
-        warn_if_unmaskable(names, value)
         for plan in users:
             agent = open_agent(host, plan.folder)
             with closing(agent.home):
@@ -49,18 +48,43 @@ def ask_missing_logins(host: LocalPeer, plan: AgentPlan, *, yes: bool) -> list[s
     Returns:
         The names of those that still have no login.
     """
-    connections = {service.name: service for service in plan.config.connections if service.oauth}
-    if not connections:
+    if not any(service.oauth for service in plan.config.connections):
         return []
     agent = open_agent(host, plan.folder)
     with closing(agent.home):
         if not yes and is_terminal(sys.stdin):
-            for name in list_missing_logins(agent, connections.values()):
-                try:
-                    log_in(agent, host, connections[name])
-                except SomaError as error:
-                    output.print_warning(str(error))
-        return list_missing_logins(agent, connections.values())
+            _ask_logins(agent, host, plan.config)
+        return list_missing_logins(agent, plan.config.connections)
+
+
+def ask_for_standby(agent: LocalPeer, host: LocalPeer, config: AgentConfig) -> None:
+    """Ask for the secrets and the logins that a standby lacks, if there is a terminal."""
+    if not is_terminal(sys.stdin):
+        return
+    for key in config.list_missing_keys(load_connection_secrets(agent.folder)):
+        users = (each for each in config.connections if key in each.secret_keys)
+        destinations = sorted({describe_recipient(user, key) for user in users})
+        if value := _ask_for(key, agent.name, destinations):
+            save_secret(agent, key, value)
+    _ask_logins(agent, host, config)
+
+
+def _ask_for(key: str, names: str, destinations: Sequence[str]) -> str:
+    """Say where a secret of some agents goes, and return its value, or "" if it is skipped."""
+    purpose = f"{key} of {names} goes to the server {' and the server '.join(destinations)}"
+    output.print_note(output.sanitize_line(purpose))
+    if value := ask_secret(f"Paste {key}, or press Enter to skip", None, may_skip=True):
+        warn_if_unmaskable(names, value)
+    return value
+
+
+def _ask_logins(agent: LocalPeer, host: LocalPeer, config: AgentConfig) -> None:
+    missing = list_missing_logins(agent, config.connections)
+    for connection in (each for each in config.connections if each.name in missing):
+        try:
+            log_in(agent, host, connection)
+        except SomaError as error:
+            output.print_warning(str(error))
 
 
 def log_in(agent: LocalPeer, host: LocalPeer, connection: Connection) -> None:

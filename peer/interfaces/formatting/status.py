@@ -120,6 +120,8 @@ def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Itera
         yield format_fact("requests", f"{counts}: `peer request list`")
     for index, line in enumerate(_format_missing_copies(status.agents)):
         yield format_fact("" if index else "copies", line)
+    for index, line in enumerate(_format_standbys(status.agents)):
+        yield format_fact("" if index else "standby", line)
     yield from added["work"] + added["charter"]
     if status.awaiting_approval:
         count = format_count(status.awaiting_approval, "approval waits", "approvals wait")
@@ -208,6 +210,16 @@ def _format_missing_copies(agents: Sequence[AgentSummary]) -> Iterator[str]:
         yield f"{problem}: `peer agent show {first}`{more}"
 
 
+def _format_standbys(agents: Sequence[AgentSummary]) -> Iterator[str]:
+    """Yield a line for each standby's ready agents, and for its others."""
+    groups = defaultdict(list)
+    for agent in agents:
+        if standby := agent.standby:
+            state = "ready" if standby.is_ready else "not ready"
+            groups[f"{standby.machine} is {state}"].append(agent.name)
+    yield from (f"{state} for {', '.join(names)}" for state, names in groups.items())
+
+
 def _format_agents(agents: Sequence[AgentSummary], columns: int | None, limit: int) -> list[str]:
     """Format a short table of the agents, the stopped ones first, and an empty line, or nothing."""
     if not agents:
@@ -229,8 +241,12 @@ def _format_agents(agents: Sequence[AgentSummary], columns: int | None, limit: i
     return [*(truncate_line(f"  {line}", columns) for line in lines), ""]
 
 
-def _list_remarks(agent: AgentSummary) -> tuple[str, str]:
-    return format_request_counts(agent), "a routine cannot run" if agent.stalled_routines else ""
+def _list_remarks(agent: AgentSummary) -> Iterator[str]:
+    yield format_request_counts(agent)
+    if agent.stalled_routines:
+        yield "a routine cannot run"
+    if agent.standby and agent.standby.replaced_at:
+        yield f"taken over by {agent.machine}"
 
 
 def describe_obstacle(agent: AgentSummary) -> str:

@@ -28,7 +28,7 @@ from peer.home.agent_access import FORMER_HOME
 from peer.home.extension_points import list_hooks
 from peer.home.keychain import KeychainError
 from peer.home.local_peer import open_peer
-from peer.home.storage import paths
+from peer.home.storage import paths, state_keys
 from peer.interfaces.installation.network import (
     JOURNAL_FILE,
     delete_network_files,
@@ -136,6 +136,11 @@ def list_departure_warnings(home: str) -> Iterator[str]:
         with suppress(SomaError):  # A damaged home must not prevent its removal.
             peer = open_peer(folder, identity, defer_key=True)
             with closing(peer.home):
+                for name in peer.home.state.list_suffixes(state_keys.STANDBY):
+                    yield (
+                        f"this machine is the standby of {name}; to choose another, run "
+                        f"`peer agent move {name} DIR --standby` there"
+                    )
                 for hooks in list_hooks(ServiceHooks):
                     yield from hooks.list_departure_warnings(peer)
 

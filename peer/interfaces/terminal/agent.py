@@ -29,6 +29,7 @@ from peer.home.storage.statistics import get_last_item_row_id
 from peer.home.text import format_count, one_line
 from peer.interfaces import conversation, sending
 from peer.interfaces.terminal.view import Conversation, Entry, Status, Update
+from peer.interfaces.views.standbys import describe_takeover
 from peer.service.tick.receiving import fetch_presence
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.approvals.kinds import request_update
@@ -262,7 +263,8 @@ class AgentConversation(Conversation):
             return f"{agent.name} is paused; continue with `peer agent resume {agent.name}`"
         text = agent.reason and f"{agent.name} cannot run: {agent.reason}"
         if agent.state == "offline":
-            text += f"; start it, or run `peer agent move {agent.name} DIR`"
+            move = f"start it, or run `peer agent move {agent.name} DIR`"
+            text += f"; {describe_takeover(agent) or move}"
         elif text and agent.state == "paused" and not agent.is_local:
             text += f" (on {agent.machine})"
         return text

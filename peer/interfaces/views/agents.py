@@ -23,6 +23,7 @@ from peer.home.storage.state_keys import RESTORE_PAUSE
 from peer.home.text import format_count, format_timestamp, one_line
 from peer.interfaces.views.failed_calls import list_reported_failures, list_unreported_failures
 from peer.interfaces.views.models import make_action_item
+from peer.interfaces.views.standbys import describe_takeover, list_standby_items
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import has_left
 from peer.trust.policy import list_own_machines
@@ -141,8 +142,10 @@ def _list_move_items(peer: LocalPeer, agent: AgentSummary) -> Iterator[ActionIte
         yield make_action_item(peer, "moved_agent", name, text, remedy, severity="warn")
     if agent.state == "offline" and find_current_copy(peer, name):
         text = f"{name} is offline, because {agent.machine} is silent"
-        remedy = f"if that is lost, run `peer agent move {name} ~/agents/{name}`"
+        move = f"if that is lost, run `peer agent move {name} ~/agents/{name}`"
+        remedy = describe_takeover(agent) or move
         yield make_action_item(peer, "offline_agent", name, text, remedy, severity="warn")
+    yield from list_standby_items(peer, agent)
 
 
 def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:

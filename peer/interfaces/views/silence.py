@@ -28,6 +28,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import call_with_timeout
 from peer.home.storage import state_keys
 from peer.interfaces.views.models import make_action_item
+from peer.interfaces.views.standbys import suggest_replacement
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, ShareError
 from soma_registry.inbox import list_inbox
@@ -54,12 +55,7 @@ def list_silent_machines(
         if not any(work):
             continue
         text = f"{machine} has stopped responding: {'; '.join(filter(None, work))}"
-        names = [agent.name for agent in hosted]
-        place = peer.name
-        if not all(find_current_copy(peer, name) for name in names):
-            place = "a machine that has a copy"
-        commands = ", ".join(f"`peer agent move {name} ~/agents/{name}`" for name in names)
-        remedy = f"start {machine} again, or if it is lost, run on {place} {commands}"
+        remedy = suggest_replacement(peer, machine, hosted)
         yield make_action_item(peer, "silent_machine", machine, text, remedy, problem.since_ms)
 
 

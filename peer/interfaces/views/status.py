@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from peer.bus.health import liveness
@@ -98,6 +99,17 @@ def build_status(peer: LocalPeer, *, summarize: bool = True) -> Status:
         action_items=tuple(action_items),
         details=details,
     )
+
+
+def refresh_standbys(peer: LocalPeer) -> None:
+    """Check again for which agents this machine is not ready, so that a fix shows at once."""
+    has_standbys = peer.home.state.list_suffixes(state_keys.STANDBY)
+    # A sandbox hides the secrets and the programs, and the check reads the shared folder.
+    if has_standbys and not (peer.caller.is_agent or peer.home.problems.get_outage()):
+        from peer.agents.standby.readiness import recheck_standbys
+
+        with suppress(ShareError):
+            recheck_standbys(peer, only_unready=True)
 
 
 def _count_requests(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Row:

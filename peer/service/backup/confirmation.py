@@ -10,11 +10,12 @@ import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
-from peer.agents.definition.config import load_agent_config
+from peer.agents.definition.config import decode_agent_config, load_agent_config
 from peer.agents.definition.description import describe_grants, describe_routines, list_people_risks
 from peer.agents.readiness import check_hosted_agents
 from peer.agents.repair import repair_peer
 from peer.agents.replication.machines import list_other_machines
+from peer.agents.standby_record import find_standby, list_standbys
 from peer.agents.status import list_approved_grants
 from peer.bus.delivery.key_state import end_restore_pause, is_restored
 from peer.channels.bots.accounts import open_bot
@@ -132,6 +133,7 @@ def review_restore(home: str) -> RestoreReview:
                 f"let {person.name} use the chat as user {person.user} on {person.service}"
                 for person in list_joined(host)
             ]
+            changes += _describe_standbys(host)
             if list_agent_folders(folder) and list_other_machines(host):
                 warnings.append(
                     "the agents' copies on your other machines go back to this backup too; if "
@@ -151,6 +153,18 @@ def review_restore(home: str) -> RestoreReview:
         "continue only if the old machine is OFF for good, or both would act",
     ]
     return RestoreReview(changes, warnings)
+
+
+def _describe_standbys(host: LocalPeer) -> Iterator[str]:
+    """Yield a phrase for each agent for which a restored machine is the standby, or has one."""
+    for standby in list_standbys(host):
+        config = decode_agent_config(standby.confirmed.config.encode())
+        yield f"keep it the standby of {standby.name}, which after a takeover works as follows:"
+        yield from describe_grants(host, config, config)
+    roster = get_authorization(host).roster
+    for member in roster.members if roster else ():
+        if member.host == host.name and member.spare:
+            yield f"leave {member.name} on {member.spare.host} if that has taken over since"
 
 
 def confirm_restore(home: str, clock: Clock, entropy: Entropy) -> Resumption:
@@ -198,6 +212,10 @@ def confirm_restore(home: str, clock: Clock, entropy: Entropy) -> Resumption:
 
 def _describe_absence(host: LocalPeer, name: str, machine: str) -> str:
     move = f"peer agent move {name} DIR"
+    if find_standby(host, name):
+        if machine == host.name:
+            return f"{name} has moved here since the backup, and continues from its latest copy"
+        return f"{name} is an agent of {machine}, and this machine is its standby"
     if machine != host.name:
         return f"{name} is an agent of {machine}; if that is lost too, try `{move}`"
     if others := [each.name for each in list_other_machines(host)]:

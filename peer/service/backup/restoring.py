@@ -27,10 +27,17 @@ from itertools import permutations
 from pathlib import Path
 from typing import IO
 
-from peer.agents.definition.config import load_agent_config, save_agent_config
+from peer.agents.definition.config import (
+    AgentConfig,
+    decode_agent_config,
+    encode_agent_config,
+    load_agent_config,
+    save_agent_config,
+)
 from peer.agents.definition.editing import keep_spare_definition
 from peer.agents.routines.store import RoutineStore
 from peer.agents.snapshots.store import STORE_FOLDER, list_folder_states
+from peer.agents.standby_record import Standby
 from peer.bus.delivery.key_state import pause_for_restore
 from peer.home import keys, lock
 from peer.home.agent_access import HOME_ENTRIES, STAGING
@@ -45,6 +52,7 @@ from peer.service.backup.envelope import DamagedBackupError, identify_envelope, 
 from peer.service.backup.manifest import Manifest
 from peer.service.backup.trees import unpack_member
 from peer.service.migration.home import migrate_home
+from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, SomaError
 from soma_protocol.records import NamedTuple, replace
 
@@ -283,6 +291,7 @@ def _adapt_home(
                 continue
             with closing(open_home_in(folder)) as database:
                 pause_for_restore(database, clock.wall_ms())
+                _adapt_standbys(database, moves)
                 if is_agent_home(database):
                     _adapt_agent(folder, database, moves)
                     if path := _find_former_path(database, manifest, moves):
@@ -314,9 +323,8 @@ def _find_former_path(database: Home, manifest: Manifest, moves: Mapping[str, st
     return ""
 
 
-def _adapt_agent(folder: str, database: Home, moves: Mapping[str, str]) -> None:
+def _adapt_config(former: AgentConfig, moves: Mapping[str, str]) -> AgentConfig:
     move = partial(_move_path, moves)
-    former = load_agent_config(database)
     config = replace(
         former,
         directory=move(former.directory),
@@ -327,7 +335,26 @@ def _adapt_agent(folder: str, database: Home, moves: Mapping[str, str]) -> None:
         routines=tuple(replace(each, watch=move(each.watch)) for each in former.routines),
     )
     if former.confirmed_runner == former.runner:
-        config = replace(config, confirmed_runner=config.runner)
+        return replace(config, confirmed_runner=config.runner)
+    return config
+
+
+def _adapt_standbys(database: Home, moves: Mapping[str, str]) -> None:
+    """Adapt the paths of a machine as a standby, and have it check its readiness again."""
+    for name in database.state.list_suffixes(state_keys.STANDBY):
+        key = state_keys.STANDBY[name]
+        former = wire.trusted(Standby, json.loads(database.state.get(key) or b""))
+        config = _adapt_config(decode_agent_config(former.confirmed.config.encode()), moves)
+        confirmed = replace(former.confirmed, config=encode_agent_config(config).decode())
+        standby = replace(former, directory=config.directory, confirmed=confirmed, checked="")
+        with database.transaction():
+            database.state.put(key, json.dumps(wire.dump(standby)).encode())
+            database.state.put(state_keys.FORMER_DIRECTORY[name], standby.directory)
+
+
+def _adapt_agent(folder: str, database: Home, moves: Mapping[str, str]) -> None:
+    former = load_agent_config(database)
+    config = _adapt_config(former, moves)
     with keep_spare_definition(database), database.transaction():
         save_agent_config(database, config)
         for routine in config.routines:

@@ -19,6 +19,8 @@ from peer.bus.delivery.key_state import get_pause_fix
 from peer.bus.delivery.read_heartbeats import OTHER_VERSION
 from peer.engines.environment import build_rehearsal_environment
 from peer.home import keys, lock
+from peer.home.agent_access import list_identity_folders
+from peer.home.agent_facts import find_host_folder
 from peer.home.clock import Clock
 from peer.home.config import settings
 from peer.home.findings import (
@@ -101,11 +103,20 @@ def run_diagnostics(
         findings += _check_database(folder, identity, clock)
         findings += _check_home_drive(home, identity)
         findings += share_findings[folder]
+    findings += _check_spare_keys(home)
     findings += _check_ignored_settings(local_peers)
     members = [*local_peers, *list_identities(home, "stewards", errors=[])]
     for identity in {identity.share: identity for _, identity in members}.values():
         findings += check_share_permissions(identity)
     return findings
+
+
+def _check_spare_keys(home: str) -> Findings:
+    """Check the permissions of each standby's directory, which has no identity."""
+    for folder in list_identity_folders(home):
+        if find_host_folder(folder) and not os.path.exists(os.path.join(folder, "identity.json")):
+            name = os.path.basename(folder).partition(".")[0]
+            yield from check_identity_permissions(name, folder)
 
 
 def _check_home_folder(home: str) -> Findings:

@@ -244,8 +244,12 @@ def _update_lost_key_problem(peer: LocalPeer) -> None:
     revocation = key_state.describe_revoked_key(peer)
     now_ms = peer.clock.wall_ms()
     if revocation is not None:
+        member = get_authorization(peer).find_member(peer.name)
+        is_spare = member is not None and member.get_key_state(peer.signer.key) == "spare"
         with peer.home.transaction():
-            peer.home.problems.open_or_update("revoked_key", "critical", *revocation, now_ms)
+            peer.home.problems.open_or_update(
+                "revoked_key", "info" if is_spare else "critical", *revocation, now_ms
+            )
     elif peer.home.problems.list_open("revoked_key"):
         with peer.home.transaction():
             peer.home.problems.resolve("revoked_key", now_ms)
@@ -326,13 +330,14 @@ def _share_rules(peer: LocalPeer, authorization: Authorization) -> None:
     stamp = ascii((versions, state.age_days, epochs, len(holders), sum(holders)))
     if stamp != state.get(state_keys.RULES_STAMP):
         from peer.agents.bindings import review_bindings
+        from peer.agents.standby_status import describe_reports
         from peer.agents.turns.acceptance import TeamAcceptance
         from peer.bus.mail.approvals import share_rules
 
         review_bindings(peer)
         TeamAcceptance(peer).update_agents()
         is_settled = _admit_agents(peer)
-        share_rules(peer)
+        share_rules(peer, describe_reports(peer))
         if is_settled:
             with peer.home.transaction(durable=False):
                 state.put(state_keys.RULES_STAMP, stamp)

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from peer.agents.readiness import check_hosted_agents
+from peer.agents.readiness import check_hosted_agents, check_standbys
 from peer.engines.readiness import check_agents
 from peer.engines.sandbox.doctor import check_sandbox
 from peer.home.agent_facts import find_host_folder
@@ -75,6 +75,7 @@ def _run_checks(invocation: Invocation) -> list[Finding]:
     findings += check_sandbox([entry for entry in identities if not find_host_folder(entry[0])])
     findings += check_agents(identities)
     findings += check_hosted_agents(identities)
+    findings += check_standbys(identities)
     for hooks in list_hooks(ServiceHooks):
         findings += hooks.diagnose(invocation.home, identities)
     return findings

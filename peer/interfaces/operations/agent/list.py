@@ -10,6 +10,7 @@ from peer.home.text import format_known_cost, format_minute, truncate
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import format_request_counts
 from peer.interfaces.operation import Result, operation
+from peer.interfaces.views.status import refresh_standbys
 from peer.service.tick.receiving import refresh_presence
 
 _WIDTH = 80
@@ -28,6 +29,7 @@ def list_own_agents(peer: LocalPeer) -> Result[Sequence[AgentSummary]]:
     Note: Each is shown with its last turn, its daily cost, and its open and failed requests.
     """
     warning = refresh_presence(peer)
+    refresh_standbys(peer)
     agents = list_agents(peer)
     return Result(agents, _format_agents(agents), [warning])
 
@@ -54,5 +56,10 @@ def _format_agents(agents: Sequence[AgentSummary]) -> Iterator[str]:
     for agent in agents:
         if agent.reason:
             yield f"{agent.name}: {output.sanitize_line(agent.reason)}"
+        if standby := agent.standby:
+            state = (
+                "ready" if standby.is_ready else f"not ready; see `peer agent show {agent.name}`"
+            )
+            yield f"{agent.name}: its standby {standby.machine} is {state}"
         if counts := format_request_counts(agent):
             yield f"{agent.name}: {counts}; see `peer request list {agent.name}`"

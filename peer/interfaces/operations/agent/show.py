@@ -26,6 +26,8 @@ from peer.home.text import Row, format_known_cost, format_minute, truncate
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import format_request_counts
 from peer.interfaces.operation import Result, operation
+from peer.interfaces.views.standbys import suggest_return
+from peer.interfaces.views.status import refresh_standbys
 from peer.service.tick.receiving import refresh_presence
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import field_names
@@ -45,6 +47,7 @@ def show_agent(peer: LocalPeer, name: str) -> Result[Row]:
     agent's machine knows more than its role, state, cost, requests and copy.
     """
     warnings = [refresh_presence(peer), refresh_copies(peer)]
+    refresh_standbys(peer)
     summary = next((agent for agent in list_agents(peer) if agent.name == name), None)
     if summary is None:
         raise NotFoundError(f"you have no agent named {name[:40]}", "see `peer agent list`")
@@ -71,6 +74,7 @@ def _format_agent(agent: AgentSummary, details: Row) -> Iterator[str]:
     yield f"  last turn: {last_turn}; cost in 24 hours: {cost}"
     for index, line in enumerate(format_copies(agent.copies) if agent.copies else ()):
         yield from _format_line(line, "    " if index else "  copies: ")
+    yield from _format_standby(agent)
     yield from _format_requests(agent, details["requests"])
     if not agent.is_local:
         yield from _format_items(details["omissions"], "!")
@@ -92,6 +96,18 @@ def _format_agent(agent: AgentSummary, details: Row) -> Iterator[str]:
     ):
         if lines:
             yield from ("", output.bold(title), *lines)
+
+
+def _format_standby(agent: AgentSummary) -> Iterator[str]:
+    if standby := agent.standby:
+        yield f"  standby: {standby.machine}, {'ready' if standby.is_ready else 'not ready'}"
+        for problem in standby.problems:
+            yield from _format_line(problem, "    ! ")
+        if standby.replaced_at:
+            yield f"    {agent.machine} took over at {format_minute(standby.replaced_at)} UTC"
+            yield from _format_line(suggest_return(standby), "    ")
+    if rivals := " and ".join(agent.rival_hosts):
+        yield from _format_line(f"its calls are held until {rivals} stops it", "  ! ")
 
 
 def _format_routine(routine: RoutineStatus, zone: str) -> Iterator[str]:

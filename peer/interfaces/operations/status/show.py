@@ -15,7 +15,7 @@ from peer.interfaces.operation import Result, operation
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.hooks import ViewHooks, refresh_views
 from peer.interfaces.views.models import Status
-from peer.interfaces.views.status import build_status
+from peer.interfaces.views.status import build_status, refresh_standbys
 from peer.service.scheduling.install import is_synced_in_background
 from peer.service.tick.receiving import refresh_presence
 from soma_protocol.errors import HomeError
@@ -48,6 +48,7 @@ def show(peer: LocalPeer) -> Result[Status]:
     from the shared folder first.
     """
     warning = fetch_updates(peer)
+    refresh_standbys(peer)
     status = build_status(peer)
 
     def is_unscheduled() -> bool:  # Asking the scheduler starts a process, so Python skips it.
@@ -74,6 +75,7 @@ def attention(peer: LocalPeer) -> Result[list[ActionItem]]:
     Note: Those that need you (!) come before the informational ones (-), each with its fix.
     """
     warning = fetch_updates(peer)
+    refresh_standbys(peer)
     refresh_views(peer)
     items = list_action_items(peer)
     return Result(items, _format_items(items), [warning])

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from peer.agents.requests.records import list_own_agents
+from peer.agents.status import list_agents
 from peer.agents.teammates.formatting import format_record
 from peer.bus.health.history import LivenessHistory
 from peer.bus.health.liveness import describe_dead_remedy
@@ -16,6 +17,7 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.halts import list_order_progress
 from peer.interfaces.views.hooks import refresh_views
+from peer.interfaces.views.standbys import describe_takeover, suggest_replacement
 from peer.interfaces.views.status import list_unexpired_tickets
 from peer.interfaces.web import charts, filters, stewards
 from peer.interfaces.web.models import Page, PageRequest
@@ -115,12 +117,16 @@ def _describe_rows(
     history = LivenessHistory(local.home, now_ms)
     muted, own_agents = list_muted(local.home), list_own_agents(local)
     remedies = {item.subject: item.remedy for item in action_items if item.kind == "silent_machine"}
+    agents = {agent.name: agent for agent in (list_agents(local) if own_agents else ())}
     failures = _list_failures(entries)
     rows = []
     for entry in paging.select(entries):
         address = local.full_address(entry.name)
         has_agents = any(each.member.machine == entry.name for each in entries)
+        hosted = [agent for agent in agents.values() if agent.machine == entry.name]
         remedy = remedies.get(entry.name) or _suggest_remedy(entry, has_agents=has_agents)
+        if any(map(describe_takeover, hosted)):
+            remedy = suggest_replacement(local, entry.name, hosted)
         rows.append(
             {
                 "entry": entry,
@@ -132,6 +138,7 @@ def _describe_rows(
                 "topics": format_record(entry.member.record),
                 "remedy": remedy if entry.name in failures and entry.name != peer.name else "",
                 "halts": authorization.get_halts_for(address),
+                "agent": agents.get(entry.name),
                 "has_agents": has_agents,
                 "has_page": entry.name in own_agents,
                 "is_muted": address in muted,

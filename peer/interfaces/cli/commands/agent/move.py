@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing
 from functools import partial
 
 import click
@@ -13,24 +13,19 @@ from peer.agents import hosting, identities
 from peer.agents.connections.login_store import list_missing_logins
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.connections import describe_missing_secret
-from peer.agents.definition.description import describe_grants, describe_routines, list_risks
-from peer.agents.definition.engine_keys import check_runner, list_engine_warnings
+from peer.agents.definition.engine_keys import check_runner
 from peer.agents.definition.oauth import describe_missing_login
 from peer.agents.moving.handover import request_handover, take_over_folder
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.moving.restore import restore_agent
-from peer.agents.replication.copies import sort_omissions
 from peer.agents.replication.receive import receive_copies
-from peer.agents.snapshots.scan import format_path
-from peer.agents.standby.preparation import require_other_host
-from peer.agents.standby.readiness import list_problems
 from peer.agents.standby.step_down import must_step_down, step_down
 from peer.agents.standby_record import find_live_standby
 from peer.agents.turns.limits import find_obstacle
 from peer.engines.environment import record_user_environment
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
-from peer.home.text import Row, format_count, format_duration, format_timestamp
+from peer.home.text import Row, format_duration, format_timestamp
 from peer.home.validation import parse_duration_ms
 from peer.interfaces.cli.arguments import parse_directory
 from peer.interfaces.cli.commands.agent import group
@@ -38,13 +33,14 @@ from peer.interfaces.cli.hosts import open_host, open_steward
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.prompts import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.signing import passphrase_option
+from peer.interfaces.cli.standbys import prepare_takeover
 from peer.interfaces.formatting import output
-from peer.interfaces.installation.agents import add_standby, finish_move
+from peer.interfaces.formatting.moves import describe_move, list_move_risks, list_move_warnings
+from peer.interfaces.installation.agents import finish_move
 from peer.interfaces.parameters import parse_name
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.governance.documents import Member
-
-_MAX_LISTED_FILES = 10
+from soma_protocol.governance.documents import Member, MemberKey
 
 
 @group.command(
@@ -77,7 +73,8 @@ def move_command(
     interrupted, repeat it. A running machine first stops the agent and sends its latest state.
     Otherwise the last copy is used.
 
-    Note: The agent gets a new key, unless this machine is its standby.
+    Note: The agent gets a new key, unless this machine is its standby. The two machines then swap
+    roles.
     """
     name = parse_name(name)
     directory = os.path.realpath(parse_directory(directory))
@@ -89,7 +86,9 @@ def move_command(
     if standby:
         if wait is not None:
             raise UsageError("--wait and --standby cannot be combined", "leave out --wait")
-        _prepare(invocation, host, member, directory, yes=yes, passphrase_file=passphrase_file)
+        prepare_takeover(
+            invocation, host, member, directory, yes=yes, passphrase_file=passphrase_file
+        )
     else:
         _move(
             invocation, host, member, directory, wait_ms, yes=yes, passphrase_file=passphrase_file
@@ -114,7 +113,11 @@ def _move(
         receive_copies(host)
         plan = plan_move(host, member, directory)
         confirm_changes(
-            _describe_plan(host, plan), _list_risks(plan), yes=yes, default=True, width=80
+            describe_move(host, plan, has_spare=has_spare),
+            list_move_risks(plan),
+            yes=yes,
+            default=True,
+            width=80,
         )
     is_admitted = has_spare or (
         plan is None and identities.get_key_state(member, folder) == "active"
@@ -123,12 +126,12 @@ def _move(
     record_user_environment(host)
     warnings: list[str] = []
     if plan is not None:
-        shown = set(_list_risks(plan))
+        shown = set(list_move_risks(plan))
         request_id = request_handover(host, member, wait_ms, partial(_announce_wait, member.host))
         take_over_folder(host, member, request_id)
         plan = restore_agent(host, plan, request_id)
-        warnings += (risk for risk in _list_risks(plan) if risk not in shown)
-        warnings += _list_warnings(plan)
+        warnings += (risk for risk in list_move_risks(plan) if risk not in shown)
+        warnings += list_move_warnings(plan)
     is_final = plan is not None and plan.is_final
     added = finish_move(host, name, signing, is_admitted=is_admitted, is_final=is_final)
     agent = hosting.open_agent(host, folder)
@@ -156,85 +159,19 @@ def _move(
         "admitted": added.admit_command is None,
         "admit_command": added.admit_command,
         "revoke_command": revoke_command,
+        "standby": spare.host if (spare := _find_spare(host, name)) else None,
         "copy": plan and _dump_plan(plan),
     }
     output.print_committed(invocation, value, lambda: _format_moved(value, plan))
 
 
-def _prepare(
-    invocation: Invocation,
-    host: LocalPeer,
-    member: Member,
-    directory: str,
-    *,
-    yes: bool,
-    passphrase_file: str | None,
-) -> None:
-    require_other_host(host, member)
-    receive_copies(host)
-    plan = plan_move(host, member, directory)
-    confirm_changes(_describe_plan(host, plan), _list_risks(plan), yes=yes, default=True, width=80)
-    record_user_environment(host)
-    signing = open_steward(invocation, host, passphrase_file)
-    standby, added = add_standby(host, plan, signing)
-    value = {
-        "name": member.name,
-        "host": member.host,
-        "standby": host.name,
-        "directory": directory,
-        "ready": not list_problems(standby),
-        "obstacles": list_problems(standby),
-        "admitted": added.admit_command is None,
-        "admit_command": added.admit_command,
-    }
-    output.print_committed(invocation, value, lambda: [f"{host.name} is the standby"])
+def _find_spare(host: LocalPeer, name: str) -> MemberKey | None:
+    member = get_authorization(host).find_member(name)
+    return member.spare if member else None
 
 
 def _announce_wait(machine: str, wait_ms: int) -> None:
     output.print_note(f"waiting up to {format_duration(wait_ms / 1000)} for {machine} to hand over")
-
-
-def _describe_plan(host: LocalPeer, plan: MovePlan) -> Iterator[str]:
-    name, machine, config = plan.member.name, plan.member.host, plan.config
-    age = format_duration(max(host.clock.wall_ms() - plan.copy.taken_at, 0) / 1000)
-    yield f"move the agent {name} from {machine} to {config.directory}, with a new key"
-    if not plan.member.active or machine == host.name:
-        yield f"use its last snapshot, which is {age} old"
-    else:
-        yield f"ask {machine} to hand it over, or else use its last snapshot, which is {age} old"
-    if plan.conflicts:
-        count = format_count(len(plan.conflicts), "differing file")
-        yield f"move {count} to {plan.backup_directory}"
-    yield from describe_grants(host, config, config)
-    yield from plan.approved_grants
-    yield from describe_routines(config)
-
-
-def _list_risks(plan: MovePlan) -> Iterator[str]:
-    machine, config = plan.member.host, plan.config
-    yield from list_risks(config)
-    listed = sort_omissions(plan.copy.omitted)[:_MAX_LISTED_FILES]
-    yield from (f"the copy lacks {path} ({reason})" for path, reason in listed)
-    if count := plan.copy.omitted_count - len(listed):
-        yield f"the copy lacks {format_count(count, 'more file')}"
-    if paths := plan.self_running:
-        names = ", ".join(map(format_path, paths[:_MAX_LISTED_FILES]))
-        if rest := paths[_MAX_LISTED_FILES:]:
-            names += f" and {len(rest):,} more"
-        yield f"your shell, editor, git or agent programs may run these files unasked: {names}"
-    yield from plan.problems
-    if keys := ", ".join(config.list_missing_keys(())):
-        yield f"these secrets will be missing; if {machine} is lost, replace them: {keys}"
-    for connection in config.connections:
-        if connection.may_log_in:
-            yield f"any login to {connection.name} stays on {machine}; if that is lost, revoke it"
-    if not plan.is_final:
-        yield f"if {machine} is only disconnected, it may still act until it learns of the move"
-
-
-def _list_warnings(plan: MovePlan) -> Iterator[str]:
-    with suppress(UsageError):  # The plan has named a missing engine.
-        yield from list_engine_warnings(plan.config, plan.request)
 
 
 def _dump_plan(plan: MovePlan) -> Row:
@@ -259,8 +196,12 @@ def _format_moved(value: Row, plan: MovePlan | None) -> Iterator[str]:
                 yield "work from before its admission needs your approval for changing calls"
         else:
             yield f"{machine} did not hand it over, so it continues from the snapshot"
+            if value["standby"] == machine:
+                yield f"its changing calls need your approval until {machine} has stopped it"
             yield f"work that {machine} may have begun needs your approval for changing calls"
             yield "each waiting request continues once its sender's machine has seen the move"
+        if value["standby"] == machine:
+            yield f"{machine} becomes its standby, and keeps its key and secrets"
         if value["revoke_command"]:
             yield f"if {machine} may be in other hands: {value['revoke_command']}"
             yield "  if it was stolen, add the time of the theft with --stolen"

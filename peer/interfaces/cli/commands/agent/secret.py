@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import re
 import sys
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 
 import click
 
@@ -14,8 +15,13 @@ from peer.agents.connections.login_store import delete_login, list_missing_login
 from peer.agents.connections.secrets import delete_secret, save_secret
 from peer.agents.definition.config import SECRET_KEY, Connection, load_agent_config
 from peer.agents.definition.engine_logins import LOGIN_PREFIX, list_engines_using, load_logins
+from peer.agents.identities import get_agent_folder
+from peer.agents.standby.preparation import open_stand_in
+from peer.agents.standby.readiness import recheck_standbys
+from peer.agents.standby_record import find_standby
 from peer.agents.status import open_local_agents
 from peer.engines.environment import load_account
+from peer.home.agent_facts import list_agent_folders
 from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
@@ -30,7 +36,7 @@ from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
 from peer.platform.terminal import is_terminal
 from peer.trust.approvals.kinds import request_update
-from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.errors import NotFoundError, ShareError, UsageError
 
 
 @group.command(
@@ -75,8 +81,7 @@ def secret_command(
         raise UsageError("--delete and --file cannot be combined", "use only one")
     host = invocation.open_context()
     require_user(host.caller, "change an agent's secrets")
-    (agent,) = open_local_agents(host, host.folder, name)
-    with closing(agent.home):
+    with _open_agent(host, name) as agent:
         config = load_agent_config(agent.home)
         connections = config.connections
         users = [connection.name for connection in connections if key in connection.secret_keys]
@@ -104,6 +109,21 @@ def secret_command(
     output.print_committed(
         invocation, result, lambda: [f"{subject} {output.bold(name)} is {state}"]
     )
+
+
+@contextmanager
+def _open_agent(host: LocalPeer, name: str) -> Iterator[LocalPeer]:
+    """Yield an agent of this machine, or a stand-in for one whose standby it is."""
+    standby = find_standby(host, name)
+    if standby and get_agent_folder(host, name) not in list_agent_folders(host.folder):
+        with open_stand_in(host, standby) as agent:
+            yield agent
+        with suppress(ShareError):  # The next tick repeats it.
+            recheck_standbys(host)
+    else:
+        (agent,) = open_local_agents(host, host.folder, name)
+        with closing(agent.home):
+            yield agent
 
 
 def _store_secret(
