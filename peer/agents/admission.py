@@ -5,6 +5,7 @@ the host shares it as it does its rules, until the roster lists the key. The ste
 therefore finds it however long it was off, and `peer.agents.admitter` signs there.
 
 An agent that moves has no such approval, because its admission retires another machine's key.
+A spare key has one, which the owner has given by confirming the standby (STANDBY-1).
 """
 
 from __future__ import annotations
@@ -13,11 +14,12 @@ from collections.abc import Iterator
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.peers import iter_hosted_agents
+from peer.agents.standby_record import list_standbys
 from peer.home.agent_facts import list_rights
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.paths import Identity, get_home_root, list_identities
-from peer.trust.approvals.admissions import ADMISSION_TEXT, is_admission
+from peer.trust.approvals.admissions import ADMISSION_TEXT, SPARE_TEXT, is_admission
 from peer.trust.approvals.decisions import lock_decisions
 from peer.trust.approvals.kinds import (
     ADMISSION_KIND,
@@ -112,6 +114,25 @@ def find_admission(host: LocalPeer, agent: LocalPeer) -> Approval | None:
     return replace(approval, notes=tuple(filter(None, notes)))
 
 
+def _list_spare_admissions(host: LocalPeer) -> Iterator[Approval]:
+    """Yield the approval of each unlisted spare key of a machine. None of them is open."""
+    for standby in list_standbys(host):
+        name, key = standby.name, standby.key
+        member = get_authorization(host).find_member(name)
+        if member and member.active and not member.get_key_state(key) and find_admitter(host):
+            summary = f"{host.name} is to be the standby of {name}"
+            approval = build_approval(
+                host,
+                ADMISSION_KIND,
+                name,
+                summary,
+                SPARE_TEXT,
+                content=[host.name, key],
+                agent=name,
+            )
+            yield replace(approval, state="approved") if approval.state == "open" else approval
+
+
 def explain_wait(host: LocalPeer, agent: LocalPeer) -> str:
     """Return the reason why an agent is not admitted yet, with the next step."""
     approval = find_admission(host, agent)
@@ -150,7 +171,8 @@ class AdmissionApprovals(ApprovalKind):
     is_shared = True
 
     def list_approvals(self) -> Iterator[Approval]:
-        """Yield the approval of each such agent."""
+        """Yield the approval of each such agent, and of each spare key."""
+        yield from _list_spare_admissions(self.peer)
         for agent in iter_hosted_agents(self.peer):
             if approval := find_admission(self.peer, agent):
                 yield approval

@@ -25,13 +25,16 @@ from peer.home.local_peer import LocalPeer
 from peer.home.shared_folder import open_share, start_watchdog
 from peer.home.storage.paths import get_home_root
 from peer.membership.stewards.admission import admit_peer, fetch_applicant_card
+from peer.membership.stewards.applicants import find_spare_card
 from peer.membership.stewards.describe import format_key_fingerprint
 from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.spare_keys import OutdatedMembersError
 from peer.membership.stewards.steward_keys import StewardKeys
 from peer.membership.stewards.store import FolderArchive
-from peer.trust.approvals.admissions import is_about_key
+from peer.trust.approvals.admissions import SPARE_TEXT, is_about_key, is_about_spare, is_in_roster
 from peer.trust.approvals.kinds import request_rule_update, request_update
 from peer.trust.approvals.store import Approval, ApprovalStore
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import (
     HumanNeededError,
@@ -58,6 +61,9 @@ def sign_admission(peer: LocalPeer, signing: SigningSession, approval: Approval)
     """
     name, host = approval.agent, approval.sender
     _refresh_roster(peer)
+    if is_about_spare(approval):
+        _sign_spare_key(peer, signing, approval)
+        return
     if conflict := describe_conflict(peer, name, host):
         raise UsageError(conflict)
     card = _find_card(signing, name)
@@ -76,6 +82,28 @@ def sign_admission(peer: LocalPeer, signing: SigningSession, approval: Approval)
             confirm=lambda _: False,
             confirm_similar_name=lambda _: False,
             new_agent_of=host,
+        )
+    )
+    _refresh_roster(peer)
+
+
+def _sign_spare_key(peer: LocalPeer, signing: SigningSession, approval: Approval) -> None:
+    """List the spare key of an approval, if the machine that has sent that vouches for it."""
+    name, host = approval.agent, approval.sender
+    roster = get_authorization(peer).roster
+    agent = roster.get_member(name) if roster else None
+    if not (roster and agent and agent.active) or is_in_roster(peer, approval, name, host):
+        return
+    card = find_spare_card(signing.share, roster, agent, host)
+    if not (card and is_about_key(approval, name, host, card.key, SPARE_TEXT)):
+        raise NotFoundError(
+            f"the shared folder has no request of {host} with the approved key",
+            f"wait until it has synced, or see `peer status` on {host}",
+        )
+    fingerprint = format_key_fingerprint(card.key)
+    signing.retry_on_conflict(
+        lambda: admit_peer(
+            signing, name, fingerprint, reuse=False, confirm=lambda _: False, spare_on=host
         )
     )
     _refresh_roster(peer)
@@ -119,7 +147,7 @@ def admit_approved(peer: LocalPeer, approvals: Sequence[Approval]) -> bool:
             for host in () if is_late or subject in known else sorted(hosts):
                 send_update(peer, peer.full_address(host), Note(text=f"{text}; {remedy}"))
         problems.resolve_all(ADMISSION_PROBLEM, now_ms, [_join_ids(each) for each, _ in errors])
-    return not any(isinstance(error, NotFoundError) for _, error in errors)
+    return not any(isinstance(error, NotFoundError | OutdatedMembersError) for _, error in errors)
 
 
 def _join_ids(approvals: Sequence[Approval]) -> str:
@@ -131,12 +159,18 @@ def _describe_failure(
 ) -> tuple[str, str]:
     """Return the problem and the fix for some agents that were not admitted."""
     names = [approval.agent for approval in approvals]
-    text = f"{', '.join(names)} cannot work yet, because {error.problem}"
-    if isinstance(error, NotFoundError):
+    labels = (
+        f"the standby of {each.agent}" if is_about_spare(each) else each.agent for each in approvals
+    )
+    text = f"{', '.join(labels)} cannot work yet, because {error.problem}"
+    if isinstance(error, NotFoundError | OutdatedMembersError):
         return text, error.remedy
-    if describe_conflict(peer, names[0], approvals[0].sender):
+    if not is_about_spare(approvals[0]) and describe_conflict(peer, names[0], approvals[0].sender):
         return text, "its files are kept"
-    return text, f"run `peer member admit {' '.join(names)}` at a terminal on {peer.name}"
+    return (
+        text,
+        f"run `peer member admit {' '.join(dict.fromkeys(names))}` at a terminal on {peer.name}",
+    )
 
 
 def _sign_unattended(

@@ -82,6 +82,7 @@ earlier_epochs_max = 64
 capabilities_max = 32
 members_max = 1_000  # Per cluster.
 member_keys_max = 16
+term_lead_max = 2**32  # Above a roster's terms, so that a thief cannot use up the numbers.
 steps_max = 100  # in a report of a turn
 steered_ids_max = 20  # chat messages that join one request
 shown_ids_max = 500  # in a watch

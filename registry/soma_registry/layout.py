@@ -212,9 +212,14 @@ def card_path(name: str) -> str:
     return f"{PEERS}/{name}/card.json"
 
 
+def spares_folder(machine: str) -> str:
+    """Return the folder of a machine's `spare_card_path` files."""
+    return f"{PEERS}/{machine}/spares"
+
+
 def spare_card_path(machine: str, agent: str) -> str:
     """Return the path of the card with which a machine asks to be an agent's standby."""
-    return f"{PEERS}/{machine}/spares/{agent}.json"
+    return f"{spares_folder(machine)}/{agent}.json"
 
 
 def heartbeat_path(name: str) -> str:

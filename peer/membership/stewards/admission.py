@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Literal
 
@@ -10,7 +10,7 @@ from peer.home import keys
 from peer.home.effective_documents import apply_revocations
 from peer.home.storage.paths import list_identities
 from peer.home.validation import validate_name
-from peer.membership.stewards.applicants import find_vouching_host
+from peer.membership.stewards.applicants import find_vouching_host, list_spare_cards
 from peer.membership.stewards.catalog import DocumentCatalog
 from peer.membership.stewards.describe import format_key_fingerprint
 from peer.membership.stewards.known_admissions import iter_local_peers
@@ -18,7 +18,7 @@ from peer.membership.stewards.signing import (
     SigningSession,
     get_roster_and_draft,
 )
-from peer.membership.stewards.spare_keys import add_spare_key, list_spare_cards
+from peer.membership.stewards.spare_keys import add_spare_key, require_upgraded_members
 from peer.platform.shell import quote_argument
 from peer.trust.policy import may_inherit_agent
 from soma_protocol import limits, names
@@ -42,6 +42,7 @@ from soma_protocol.governance.documents import (
     Ticket,
     scope_contains,
 )
+from soma_protocol.governance.terms import end_keys
 from soma_protocol.governance.tickets import get_admitter_state
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.peer_documents import (
@@ -70,6 +71,7 @@ class AdmissionRequest:
     compromised: bool = False
     steward: bool = False
     new_agent_of: str = ""
+    spare_on: str = ""
 
 
 def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
@@ -119,6 +121,9 @@ def _choose_card(
     if member is None or is_key_change:
         return card
     spares = list_spare_cards(signing.share, roster, member)
+    if member.spare and request.fingerprint:  # The card of a listed key is deleted.
+        spares += [replace(card, key=entry.key, is_spare=True) for entry in member.live_keys]
+        spares = [each for each in spares if each.key != card.key]
     cards = [*spares, card] if member.get_key_state(card.key) else [card, *spares]
     if fingerprint := request.fingerprint:
         cards.sort(
@@ -139,6 +144,7 @@ def admit_peer(
     steward: bool = False,
     confirm_similar_name: Callable[[str], bool] = lambda other: True,
     new_agent_of: str = "",
+    spare_on: str = "",
 ) -> tuple[Roster, bool]:
     """Add the key in a peer's join request (card) to the roster, after checking it is genuine.
 
@@ -158,6 +164,7 @@ def admit_peer(
         confirm_similar_name: Called with an existing name that looks like the new one, to ask the
             user whether to go ahead.
         new_agent_of: If given, the card must be that of a new agent of this host.
+        spare_on: If given, the card must be that of a spare key on this machine.
 
     Returns:
         The resulting roster, and whether it changed.
@@ -177,6 +184,7 @@ def admit_peer(
         compromised=compromised,
         steward=steward,
         new_agent_of=new_agent_of,
+        spare_on=spare_on,
     )
     (roster, _), changed = admit_peers(signing, [request])
     return roster, changed
@@ -211,7 +219,8 @@ def _plan_admission(
     name, expected_fingerprint = request.name, request.fingerprint
     reuse, compromised = request.reuse, request.compromised
     member = get_valid_member(catalog, draft, name)
-    card = _choose_card(signing, draft, member, request)
+    valid_roster = apply_revocations(catalog.trust, draft)
+    card = _choose_card(signing, valid_roster, member, request)
     fingerprint = format_key_fingerprint(card.key)
     if expected_fingerprint is not None and not is_same_fingerprint(
         expected_fingerprint, fingerprint
@@ -224,15 +233,19 @@ def _plan_admission(
         raise UsageError(f"{name} is the name of a pool", "join under another name")
     if member is None:
         _check_name_distinct(name, draft, request.confirm_similar_name)
-    valid_roster = apply_revocations(catalog.trust, draft)
+    if member and _is_settled(member, card, request):
+        return {}
     host = _verify_host(valid_roster, card, request.new_agent_of)
+    if request.spare_on and not (card.is_spare and host and host.name == request.spare_on):
+        raise HumanNeededError(f"{request.spare_on} does not ask to be the standby of {name}")
     key_change = _classify_key_change(request, member, card, host)
     if expected_fingerprint is None and not _is_own_machine(signing, valid_roster, host):
         options = " --steward" * request.steward
         _check_key_confirmed(signing, member, card, key_change, request.confirm, options)
     if card.is_spare:
         updated = add_spare_key(valid_roster, member, card, host)
-        return {} if updated == member else {name: updated}
+        require_upgraded_members(signing, valid_roster)
+        return {name: updated}
     if host and member and card.predecessor and not (reuse or member.get_key_state(card.key)):
         updated = _move_agent(valid_roster, member, card, host, is_stolen=compromised)
     else:
@@ -245,6 +258,13 @@ def _plan_admission(
     if updated == member:
         return {}
     return {name: updated} | _end_exposed_agents(draft, member, updated)
+
+
+def _is_settled(member: Member, card: Card, request: AdmissionRequest) -> bool:
+    """Return whether a request is for a key of an agent that is or was listed as its spare."""
+    state = member.get_key_state(card.key)
+    is_plain = not (request.reuse or request.rekey or request.compromised or request.steward)
+    return bool(state and card.is_spare) or (state == "spare" and is_plain)
 
 
 def _classify_key_change(
@@ -273,6 +293,8 @@ def _move_agent(
             f"{agent.name} got another key after {host.name} asked to take it over",
             f"run `peer agent move {agent.name} DIR` there again",
         )
+    if agent.spare and agent.spare.host == host.name:  # That machine has lost its spare key.
+        agent = end_keys(agent, [agent.spare.key], "retired")
     left_keys = tuple(replace(entry, host=entry.host or agent.host) for entry in agent.keys)
     agent = replace(agent, keys=left_keys, roles=_list_agent_roles(agent, host))
     return _replace_key(agent, card, "compromised" if is_stolen else "rekey")
@@ -287,7 +309,9 @@ def _verify_host(roster: Roster, card: Card, new_agent_of: str) -> Member | None
             "vouched for its key",
             f"if it is genuine, run `peer agent add {card.name}` again on its machine",
         )
-    if new_agent_of and (card.predecessor or host is None or host.name != new_agent_of):
+    if new_agent_of and (
+        card.predecessor or card.is_spare or host is None or host.name != new_agent_of
+    ):
         raise HumanNeededError(f"{card.name} does not ask to be a new agent of {new_agent_of}")
     return host
 
@@ -321,24 +345,29 @@ def _add_agent_role(roster: Roster, member: Member, host: Member) -> Member:
 
 
 def _end_exposed_agents(roster: Roster, before: Member | None, after: Member) -> dict[str, Member]:
-    """Return a member's agents without valid keys if it has lost a key or its name (HOSTED-1)."""
+    """End the keys of the agents on a member that has lost a key or its name (HOSTED-1)."""
     if before is None or (
         before.active and _list_compromised_keys(before) == _list_compromised_keys(after)
     ):
         return {}
     return {
-        agent.name: replace(
-            agent,
-            keys=tuple(
-                replace(entry, state="compromised")
-                if after.name in (agent.host, entry.host)
-                else entry
-                for entry in agent.keys
-            ),
-        )
+        agent.name: end_keys(agent, keys, "compromised")
         for agent in roster.members
-        if after.name in (agent.host, *(entry.host for entry in agent.keys))
+        if (keys := list_exposed_keys(agent, {after.name}))
     }
+
+
+def list_exposed_keys(member: Member, machines: Collection[str]) -> list[str]:
+    """Return the keys of an agent or a bridge that end with some machines (STANDBY-8).
+
+    These are its keys on them, or all of its keys if it runs there and has no standby elsewhere.
+    """
+    has_refuge = member.spare is not None and member.spare.host not in machines
+    return [
+        entry.key
+        for entry in member.keys
+        if (entry.host or member.host) in machines or (member.host in machines and not has_refuge)
+    ]
 
 
 def _list_compromised_keys(member: Member) -> list[str]:
@@ -678,7 +707,10 @@ def _update_encryption_key(member: Member, card: Card) -> Member:
     """Return the member with the encryption key from its card, which its admitted key signed."""
     if card.encryption is None:
         return member
-    entries = [_make_member_key(card) if entry.key == card.key else entry for entry in member.keys]
+    entries = [
+        replace(entry, encryption=card.encryption) if entry.key == card.key else entry
+        for entry in member.keys
+    ]
     return replace(member, keys=tuple(entries))
 
 
@@ -716,7 +748,10 @@ def _replace_key(member: Member, card: Card, change: KeyChange) -> Member:
     elif not member.active:  # Revocation ended its coordinator roles; a new key does not undo that.
         roles = [role for role in member.roles if not role.startswith(COORDINATOR_ROLE_PREFIX)]
         member = replace(member, roles=tuple(roles))
-    return replace(member, keys=(*old_keys, _make_member_key(card)))
+    new_key = _make_member_key(card)
+    if any(entry.state == "spare" for entry in old_keys):  # An earlier term must not displace it.
+        new_key = replace(new_key, term=member.term + 1)
+    return replace(member, keys=(*old_keys, new_key))
 
 
 def add_role(member: Member, role: str) -> Member:

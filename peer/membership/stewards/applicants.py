@@ -7,10 +7,14 @@ and the number of cards examined is limited.
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from peer.home.storage.paths import Identity
 from peer.membership.stewards.describe import format_key_fingerprint
+from peer.trust.policy import list_sibling_machines, may_inherit_agent
 from soma_protocol import canonical, limits
 from soma_protocol.errors import (
+    INVALID_FILE_ERRORS,
     MissingError,
     RuleError,
 )
@@ -43,6 +47,7 @@ class Applicant:
         at: The time on its card, in milliseconds since the Unix epoch.
         host: The member that has vouched for it as its agent, or "".
         is_moving: Whether that member asks to take over an existing agent.
+        is_spare: Whether that member asks to be the standby of an existing agent.
     """
 
     name: str
@@ -51,6 +56,7 @@ class Applicant:
     at: int
     host: str = ""
     is_moving: bool = False
+    is_spare: bool = False
 
     @property
     def command(self) -> str:
@@ -94,7 +100,47 @@ def list_applicants(share: Share, identity: Identity, roster: Roster) -> list[Ap
         applicants.append(Applicant(name, fingerprint, name in keys_by_name, card.at, *origin))
         if len(applicants) == MAX_APPLICANTS:
             break
+    applicants += _list_spare_applicants(share, roster)
+    return sorted(applicants, key=lambda applicant: applicant.name)[:MAX_APPLICANTS]
+
+
+def _list_spare_applicants(share: Share, roster: Roster) -> list[Applicant]:
+    agents = {member.name: member for member in roster.members if member.host and member.active}
+    hosts = {agent.host for agent in agents.values()}
+    machines = {each.name for host in hosts for each in list_sibling_machines(roster, host)}
+    applicants = []
+    for machine in sorted(machines):
+        files: list[str] = []
+        with suppress(MissingError, *INVALID_FILE_ERRORS):
+            files += share.list_names(layout.spares_folder(machine), limits.members_max)
+        for name in (name for name in agents if f"{name}.json" in files):
+            if card := find_spare_card(share, roster, agents[name], machine):
+                fingerprint = format_key_fingerprint(card.key)
+                applicants.append(
+                    Applicant(name, fingerprint, True, card.at, machine, is_spare=True)
+                )
     return applicants
+
+
+def list_spare_cards(share: Share, roster: Roster, agent: Member) -> list[Card]:
+    """Return the cards of the unlisted keys that ask to be an agent's spare, newest first."""
+    machines = list_sibling_machines(roster, agent.host)
+    cards = (find_spare_card(share, roster, agent, machine.name) for machine in machines)
+    return sorted(filter(None, cards), key=lambda card: -card.at)
+
+
+def find_spare_card(share: Share, roster: Roster, agent: Member, machine: str) -> Card | None:
+    """Return the valid card of an unlisted spare key that a machine vouches for, or None."""
+    if not (agent.active and may_inherit_agent(roster, agent.host, machine)):
+        return None
+    with suppress(MissingError, RuleError, *INVALID_FILE_ERRORS):
+        data = share.read(layout.spare_card_path(machine, agent.name), limits.document_bytes_max)
+        card = verify_card(data, roster.network, agent.name, roster.cluster)
+        host = find_vouching_host(roster, card)
+        is_new = card.is_spare and agent.get_key_state(card.key) is None
+        if is_new and host and host.name == machine != agent.host:
+            return card
+    return None
 
 
 def _is_valid_name(name: str) -> bool:

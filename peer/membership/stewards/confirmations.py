@@ -81,7 +81,7 @@ def read_member_heads(
         names: The members to check. One without a valid heartbeat gets an empty list.
     """
     heads_by_name: dict[str, list[DocumentHead]] = {name: [] for name in names}
-    for name, heartbeat in _iter_heartbeats(share, roster, names):
+    for name, heartbeat in iter_heartbeats(share, roster, names):
         for head in heartbeat.heads:
             with suppress(RuleError):  # A member can put anything into its heads.
                 signed = canonical.encode_unchecked(head.get("signed"))
@@ -89,7 +89,7 @@ def read_member_heads(
     return heads_by_name
 
 
-def _iter_heartbeats(
+def iter_heartbeats(
     share: Share, roster: Roster, names: list[str]
 ) -> Iterator[tuple[str, Heartbeat]]:
     """Yield the name and heartbeat of each member that has signed one with an active key."""

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field, replace
 
-from peer.membership.stewards.admission import absorb_admissions
+from peer.membership.stewards.admission import absorb_admissions, list_exposed_keys
 from peer.membership.stewards.catalog import DocumentCatalog, predict_trust
 from peer.membership.stewards.describe import describe_document
 from peer.membership.stewards.key_rotation import (
@@ -373,7 +373,7 @@ def revoke_keys(
 def list_hosted_agents(signing: SigningSession, keys: Collection[str], scope: str) -> list[Member]:
     """Return the agents of the members that a revocation of `keys` within `scope` removes.
 
-    An agent that has moved away is included with only the retired keys that it has left there.
+    An agent that has moved away, or has a key elsewhere, has only the keys that it has there.
     """
     roster = load_admitted_roster(signing)
     hosts = {
@@ -383,10 +383,10 @@ def list_hosted_agents(signing: SigningSession, keys: Collection[str], scope: st
         and scope_contains(scope, f"{member.name}@{roster.cluster}")
     }
     return [
-        replace(member, keys=exposed)
+        replace(member, keys=tuple(entry for entry in member.keys if entry.key in exposed))
         for member in roster.members
         if member.active
-        if (exposed := tuple(entry for entry in member.keys if hosts & {member.host, entry.host}))
+        if (exposed := list_exposed_keys(member, hosts))
     ]
 
 

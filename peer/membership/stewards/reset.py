@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 
 from peer.home.effective_documents import apply_revocations
+from peer.membership.stewards.admission import list_exposed_keys
 from peer.membership.stewards.delegation import get_offline_name
 from peer.membership.stewards.describe import describe_document
 from peer.membership.stewards.roster_keys import find_excluded_keys
@@ -42,6 +43,7 @@ from soma_protocol.governance.documents import (
     Roster,
     Steward,
 )
+from soma_protocol.governance.terms import end_keys
 from soma_protocol.governance.texts import is_unreadable
 from soma_protocol.governance.tickets import Admission
 from soma_protocol.governance.trust import ROLES, Trust, build_root_trust
@@ -149,7 +151,8 @@ def _draft_rosters(
         dropped = {names[name] for name in drop if name in names}
         roster = _remove_links(roster, drop)
         unknown.difference_update(names, roster.unlinked or ())
-        members = [member for member in roster.members if not dropped & {member.name, member.host}]
+        members = [_end_standby(member, dropped) for member in roster.members]
+        members = [member for member in members if not dropped & {member.name, member.host}]
         if cluster in clusters and (session := clusters[cluster].signing).has_read_share:
             admissions = catalog.admissions.list_for(document.body)
             members = [
@@ -162,6 +165,16 @@ def _draft_rosters(
             f"there is no member or other cluster named {min(unknown)}",
             "run the command without --drop to list them",
         )
+
+
+def _end_standby(member: Member, dropped: Collection[str]) -> Member:
+    """Return a member without a spare key, which has no card that proves its encryption key.
+
+    The standby of a dropped host gets the agent.
+    """
+    if member.spare:
+        member = end_keys(member, list_exposed_keys(member, dropped), "compromised")
+    return end_keys(member, [member.spare.key], "retired") if member.spare else member
 
 
 def _remove_links(roster: Roster, names: Collection[str]) -> Roster:

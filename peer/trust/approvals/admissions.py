@@ -11,6 +11,7 @@ from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
 
 ADMISSION_TEXT = "admit it as one of your agents"
+SPARE_TEXT = "list the spare key with which that machine can take it over"
 
 
 def is_admission(approval: Approval) -> bool:
@@ -19,13 +20,21 @@ def is_admission(approval: Approval) -> bool:
     return kind == ADMISSION_KIND
 
 
-def is_about_key(approval: Approval, name: str, host: str, key: str) -> bool:
-    """Return whether an approval is that of exactly this agent."""
-    return approval.digest == hash_content(ADMISSION_KIND, name, ADMISSION_TEXT, [host, key])[1]
+def is_about_spare(approval: Approval) -> bool:
+    """Return whether an admission is that of an agent's spare key (STANDBY-1)."""
+    return approval.text == SPARE_TEXT
+
+
+def is_about_key(
+    approval: Approval, name: str, host: str, key: str, text: str = ADMISSION_TEXT
+) -> bool:
+    """Return whether an approval is that of exactly this agent, or with `SPARE_TEXT` this spare."""
+    return approval.digest == hash_content(ADMISSION_KIND, name, text, [host, key])[1]
 
 
 def is_in_roster(peer: LocalPeer, approval: Approval, name: str, host: str) -> bool:
     """Return whether a peer's roster lists an approval's key, even as a revoked one."""
     member = get_authorization(peer).find_member(name)
     entries = member.keys if member else ()
-    return any(is_about_key(approval, name, host, entry.key) for entry in entries)
+    text = SPARE_TEXT if is_about_spare(approval) else ADMISSION_TEXT
+    return any(is_about_key(approval, name, host, entry.key, text) for entry in entries)

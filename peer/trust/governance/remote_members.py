@@ -36,6 +36,7 @@ from soma_protocol.governance.documents import (
     is_below,
     scope_contains,
 )
+from soma_protocol.governance.terms import list_paired_keys
 from soma_protocol.governance.tickets import parse_admission
 from soma_protocol.relay import linked_clusters
 from soma_registry import layout, peer_folder
@@ -362,8 +363,8 @@ def publish_remote_rosters(
     clusters = _select_indirect_clusters(peer, remote, direct_clusters, needed)
     # A link folder's own roster proves nothing, so the partner's chains are passed on unchanged.
     documents = [] if remote.identity.partner else _collect_chain_documents(remote)
-    admissions = _collect_admissions(remote)
-    prefix = content_digest(b"".join((*documents, *admissions, peer.share_stamp.encode())))
+    admissions, terms = _collect_admissions(remote), _collect_terms(remote)
+    prefix = content_digest(b"".join((*documents, *admissions, *terms, peer.share_stamp.encode())))
     remote_state = remote.home.state
     updates = remote_state.get(state_keys.ROSTER_UPDATES)
     has_source = remote_state.has(state_keys.REMOTE_ROSTER[source])
@@ -380,7 +381,7 @@ def publish_remote_rosters(
         key = state_keys.PUBLISHED_ROSTER[f"{cluster} {source}"]
         if state.get(key) != publication:
             onward_chain = _join_proofs(_load_proofs(remote.home, cluster))
-            _write_chain(peer, cluster, source, documents, admissions, onward_chain)
+            _write_chain(peer, cluster, source, documents, admissions, terms, onward_chain)
             publications[key] = publication
 
     def record_outcome(is_durable: bool) -> None:
@@ -415,6 +416,7 @@ def _write_chain(
     source: str,
     documents: list[bytes],
     admissions: list[bytes],
+    terms: list[bytes],
     onward_chain: bytes,
 ) -> None:
     """Publish a cluster's chain, unless it is too large or leads back through the local cluster."""
@@ -424,7 +426,7 @@ def _write_chain(
     if any(proof["cluster"] == peer.identity.reached_cluster for proof in proofs):
         return
     if documents:
-        data = build_roster_chain(source, documents, onward_chain, admissions)
+        data = build_roster_chain(source, documents, onward_chain, admissions, terms)
     elif proofs and proofs[0]["cluster"] == source:
         data = onward_chain
     else:
@@ -439,6 +441,13 @@ def _collect_admissions(peer: LocalPeer) -> list[bytes]:
     tickets = roster.invitations if roster else ()
     stored = peer.home.documents.list_admissions(ticket.key for ticket in tickets)
     return list({parse_admission(entry.data).joiner: entry.data for entry in stored}.values())
+
+
+def _collect_terms(peer: LocalPeer) -> list[bytes]:
+    """Return the highest term of each key that may sign terms in the local roster."""
+    roster = load_signed_roster(peer.home, peer.identity.network, peer.identity.cluster)
+    keys = [entry.key for entry in list_paired_keys(roster)] if roster else []
+    return [entry.data for entry in peer.home.documents.list_admissions(keys)] if keys else []
 
 
 def _collect_chain_documents(peer: LocalPeer) -> list[bytes]:

@@ -14,7 +14,7 @@ from peer.home.storage import Home, state_keys
 from peer.trust.governance.admissions import get_signed_roster, read_ticket_file
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import MissingError, ShareDeniedError, SpecialFileError
-from soma_protocol.governance.terms import Term, list_paired_keys, parse_term
+from soma_protocol.governance.terms import Term, list_paired_keys, parse_term, rank_term
 from soma_protocol.governance.verify_tickets import verify_term
 from soma_registry import layout, ticket_files
 
@@ -52,7 +52,7 @@ def _load_term_files(peer: LocalPeer, keys: list[str]) -> dict[str, bytes]:
 def store_term(home: Home, term: Term, data: bytes, now_ms: int) -> None:
     """Store a verified term unless its key has one as high. Requires a transaction."""
     stored = home.documents.list_admissions([term.key])
-    if all(parse_term(entry.data).number < term.number for entry in stored):
+    if all(rank_term(parse_term(entry.data)) < rank_term(term) for entry in stored):
         home.documents.delete_admissions(term.key)
         home.documents.save_admission(term.key, data, now_ms)
         home.state.delete(state_keys.NO_HALT_UNTIL)

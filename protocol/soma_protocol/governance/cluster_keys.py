@@ -215,8 +215,9 @@ def find_removed_holders(
 ) -> set[str]:
     """Return the removed keys that know a roster's cluster key, and so forbid its use (KEY-6).
 
-    A delegation that expires and a root steward who changes keys are not removals. They would
-    silence clusters whose stewards have done nothing, so they only make the next roster rotate.
+    A delegation that expires, a root steward who changes keys and a spare key that resigns are not
+    removals. They would silence clusters whose stewards have done nothing, so they only make the
+    next roster rotate.
 
     Args:
         roster: The effective roster.
@@ -239,8 +240,21 @@ def find_removed_holders(
             tolerated |= {steward.key for steward in root.stewards if steward.name in names}
     proposed = {entry.key for entry in boxes if entry.root == trust.root.version + 1}
     tolerated |= proposed.difference(other_holders)
+    tolerated |= _list_resigned_keys(roster, trust).intersection(entry.key for entry in boxes)
     return {
         key for key in outsiders if key not in tolerated or trust.is_revoked(key, roster.cluster)
+    }
+
+
+def _list_resigned_keys(roster: Roster, trust: Trust) -> set[str]:
+    """Return the agents' retired keys. Only those that have resigned have a box."""
+    return {
+        entry.key
+        for agent in roster.members
+        if agent.host
+        for entry in agent.keys
+        if entry.state == "retired"
+        and not trust.is_revoked(entry.key, f"{agent.name}@{roster.cluster}")
     }
 
 

@@ -31,6 +31,7 @@ from soma_protocol.governance.effective import (
     compute_effective_documents,
     is_authorized,
 )
+from soma_protocol.governance.terms import Term, apply_terms
 from soma_protocol.governance.tickets import Admission, apply_admissions
 from soma_protocol.governance.trust import (
     SignedDelegation,
@@ -44,7 +45,7 @@ from soma_protocol.governance.verify import (
     verify_first_root,
     verify_next_root,
 )
-from soma_protocol.governance.verify_tickets import verify_admission
+from soma_protocol.governance.verify_tickets import verify_admission, verify_term
 from soma_protocol.records import record, replace
 from soma_protocol.signing import root_fingerprint
 from soma_protocol.wire import AtMost, ClusterName
@@ -57,6 +58,7 @@ class ClusterProof:
     cluster: ClusterName
     documents: Annotated[tuple[dict[str, Any], ...], AtMost(limits.members_max)]
     admissions: Annotated[tuple[dict[str, Any], ...], AtMost(2 * limits.tickets_max)] | None = None
+    terms: Annotated[tuple[dict[str, Any], ...], AtMost(2 * limits.members_max)] | None = None
 
 
 def build_roster_chain(
@@ -64,6 +66,7 @@ def build_roster_chain(
     documents: Iterable[bytes],
     rest: bytes | None = None,
     admissions: Iterable[bytes] = (),
+    terms: Iterable[bytes] = (),
 ) -> bytes:
     """Encode a roster chain: the signed member lists of the clusters on a route, in order.
 
@@ -72,11 +75,13 @@ def build_roster_chain(
         documents: The signed documents that prove its roster.
         rest: An encoded chain that continues from that cluster, if any.
         admissions: The signed admissions for the roster's tickets.
+        terms: The signed terms of the roster's agents.
     """
     first = ClusterProof(
         cluster=cluster,
         documents=tuple(map(canonical.decode, documents)),
         admissions=tuple(map(canonical.decode, admissions)) or None,
+        terms=tuple(map(canonical.decode, terms)) or None,
     )
     following = canonical.decode(rest)["clusters"] if rest else []
     return canonical.encode({"clusters": [wire.dump(first), *following]})
@@ -131,6 +136,7 @@ def verify_roster_chain(
         document, trust = _find_effective_roster(proof.cluster, documents, now_ms)
         assert isinstance(document.body, Roster)
         roster = apply_admissions(document.body, _verify_admissions(proof, document.body), trust)
+        roster = apply_terms(roster, _verify_terms(proof, document.body), trust)
     if trust is None or roster.cluster != cluster:
         raise RuleError(
             "LINK-18", f"the chain of signed rosters does not end at the expected cluster {cluster}"
@@ -195,6 +201,7 @@ def can_replace_chain(
         and is_authorized(to_document_summary(roster), combined_trust)
         and not omits_revocation
         and not _omits_admission(new, old, roster)
+        and not _omits_term(new, old, roster, trust)
     )
 
 
@@ -218,6 +225,30 @@ def _omits_admission(new: ClusterProof, old: ClusterProof, roster: StewardDocume
     both = replace(new, admissions=(*(new.admissions or ()), *(old.admissions or ())))
     uses = count_uses(new)
     return any(uses[ticket] < min(count, 2) for ticket, count in count_uses(both).items())
+
+
+def _verify_terms(proof: ClusterProof, roster: Roster) -> list[Term]:
+    """Return those of a proof's terms that are valid for a roster's agents."""
+    terms = []
+    for value in proof.terms or ():
+        with suppress(RuleError):
+            terms.append(verify_term(canonical.encode(value), roster))
+    return terms
+
+
+def _omits_term(
+    new: ClusterProof, old: ClusterProof, roster: StewardDocument, trust: Trust
+) -> bool:
+    """Return whether a new proof would undo a takeover."""
+    body = roster.body
+    assert isinstance(body, Roster)
+    terms = _verify_terms(new, body)
+    claimed = apply_terms(body, terms, trust)
+    known = apply_terms(body, [*terms, *_verify_terms(old, body)], trust)
+    return any(
+        left.keys[-1:] != right.keys[-1:]
+        for left, right in zip(claimed.members, known.members, strict=True)
+    )
 
 
 def scope_overlaps(scope: str, cluster: str) -> bool:

@@ -10,11 +10,17 @@ rosters arrive does not matter. Signatures are checked in `verify_tickets`.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final, Literal
 
-from soma_protocol import canonical, wire
-from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, Member, MemberKey, Roster
+from soma_protocol import canonical, limits, wire
+from soma_protocol.governance.documents import (
+    AGENT_ROLE_PREFIX,
+    KeyState,
+    Member,
+    MemberKey,
+    Roster,
+)
 from soma_protocol.governance.trust import Trust
 from soma_protocol.records import record, replace
 from soma_protocol.wire import Key, Millis, NetworkId, PeerName, Seq
@@ -30,6 +36,7 @@ class Term:
         key: The signer, which the roster lists as the agent's active or spare key.
         number: One more than the highest term that the signer knows of that agent.
         copy_at: The time of the copy from which it continues, by the other machine's clock.
+        resigns: True if the key instead ends its service as the spare, for good.
     """
 
     type: Literal["soma/term/1"] = TERM
@@ -39,6 +46,7 @@ class Term:
     number: Seq
     at: Millis
     copy_at: Millis
+    resigns: bool | None = None
 
 
 def parse_term(data: bytes) -> Term:
@@ -61,36 +69,75 @@ def apply_terms(roster: Roster, terms: Iterable[Term], trust: Trust) -> Roster:
     """
     if not any(member.spare for member in roster.members):
         return roster
-    numbers = {term.key: term.number for term in sorted(terms, key=lambda term: term.number)}
+    ranked = sorted(terms, key=rank_term)
+    highest = {term.key: term for term in ranked}
     members = (
-        _elect_key(member, numbers, trust, f"{member.name}@{roster.cluster}")
-        if member.spare
-        else member
+        _apply_to_agent(roster, member, highest, trust) if member.spare else member
         for member in roster.members
     )
     return replace(roster, members=tuple(members))
 
 
-def _elect_key(agent: Member, numbers: Mapping[str, int], trust: Trust, address: str) -> Member:
-    candidates = [
-        replace(entry, term=max(entry.term or 0, numbers.get(entry.key, 0)) or None)
-        for entry in agent.live_keys
-        if not trust.is_revoked(entry.key, address)
-    ]
-    if not candidates:
+def rank_term(term: Term) -> tuple[bool, int]:
+    """Return the sort key of one key's terms, of which only the last counts."""
+    return bool(term.resigns), term.number
+
+
+def _apply_to_agent(
+    roster: Roster, agent: Member, highest: Mapping[str, Term], trust: Trust
+) -> Member:
+    limit = max(entry.term or 0 for entry in agent.keys) + limits.term_lead_max
+    live = {entry.key for entry in agent.live_keys}
+    revoked = {key for key in live if trust.is_revoked(key, f"{agent.name}@{roster.cluster}")}
+    if revoked == live:
         return agent
-    winner = max(candidates, key=lambda entry: (entry.term or 0, entry.state == "active"))
-    updated = {entry.key: entry for entry in candidates}
-    others = [updated.get(entry.key, entry) for entry in agent.keys if entry.key != winner.key]
-    if winner.state == "active":
-        return replace(agent, keys=(*others, winner))
-    demoted = (
+    terms = {key: highest[key] for key in live - revoked if key in highest}
+    resigned = {key for key, term in terms.items() if term.resigns}
+    keys = (
+        replace(entry, term=max(entry.term or 0, min(terms[entry.key].number, limit)))
+        if entry.key in terms.keys() - resigned
+        else entry
+        for entry in agent.keys
+    )
+    agent = end_keys(replace(agent, keys=tuple(keys)), revoked, "compromised")
+    agent = end_keys(agent, resigned, "retired")
+    if agent.spare is None or not roster.have_same_user(agent.host, agent.spare.host or ""):
+        return agent
+
+    def rank_key(entry: MemberKey) -> tuple[bool, int, bool]:
+        # The revocation of a machine may arrive before that of the key on it.
+        is_usable = _is_valid_machine(roster, entry.host or agent.host, trust)
+        return is_usable, entry.term or 0, entry.state == "active"
+
+    return _promote_spare(agent) if max(agent.live_keys, key=rank_key) == agent.spare else agent
+
+
+def _is_valid_machine(roster: Roster, name: str, trust: Trust) -> bool:
+    machine = roster.get_member(name)
+    entries = machine.live_keys if machine else ()
+    return any(not trust.is_revoked(entry.key, f"{name}@{roster.cluster}") for entry in entries)
+
+
+def end_keys(member: Member, keys: Collection[str], state: KeyState) -> Member:
+    """Return a member with some keys retired or compromised. A surviving spare becomes active."""
+    if {entry.state for entry in member.live_keys if entry.key not in keys} == {"spare"}:
+        member = _promote_spare(member)
+    entries = (replace(entry, state=state) if entry.key in keys else entry for entry in member.keys)
+    return replace(member, keys=tuple(entries))
+
+
+def _promote_spare(agent: Member) -> Member:
+    """Return an agent whose active and spare keys have swapped places."""
+    spare = agent.spare
+    assert spare is not None
+    others = (
         replace(entry, state="spare", host=agent.host) if entry.state == "active" else entry
-        for entry in others
+        for entry in agent.keys
+        if entry != spare
     )
     roles = (
-        f"{AGENT_ROLE_PREFIX}{winner.host}" if role.startswith(AGENT_ROLE_PREFIX) else role
+        f"{AGENT_ROLE_PREFIX}{spare.host}" if role.startswith(AGENT_ROLE_PREFIX) else role
         for role in agent.roles
     )
-    keys = (*demoted, replace(winner, state="active", host=None))
+    keys = (*others, replace(spare, state="active", host=None))
     return replace(agent, keys=keys, roles=tuple(roles))

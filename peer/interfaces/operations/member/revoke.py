@@ -30,7 +30,7 @@ from peer.service.tick.receiving import fetch_presence
 from peer.trust.members import list_inbox_machines
 from peer.trust.policy import list_sibling_machines
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.governance.documents import REVOCATION, ROSTER, Revocation, Roster
+from soma_protocol.governance.documents import REVOCATION, ROSTER, Member, Revocation, Roster
 from soma_protocol.names import describe_scope, get_worker_pool
 from soma_protocol.relay import linked_clusters
 
@@ -54,8 +54,8 @@ def revoke(
 ) -> Result[Row]:
     """Revoke the keys of WHO within SCOPE. This cannot be undone.
 
-    WHO is a member, an unused invitation, a pool, a delegated steward or a key. A member's agents
-    and its items in transit are revoked with it. For a steward's stolen key, use `peer steward
+    WHO is a member, an unused invitation, a pool, a delegated steward or a key. A member's items
+    in transit and its agents without a standby are revoked with it. For a steward's stolen key, use `peer steward
     reset`. WHO needs a new key to return.
 
     Note: Its owner's other machines keep the messages and insights that they have received. The
@@ -97,12 +97,13 @@ def revoke(
     is_steward = any(
         not document.keys.isdisjoint(keys) for document in before.documents.list_summaries()
     ) or any(key in grant.keys for key in keys for grant in before.trust.grants)
+    ended, agent_lines = _describe_agents(agents, _load_roster(after, signing.identity.cluster))
     value = {
         "subject": subject,
         "scope": resolved_scope,
         "fingerprints": fingerprints,
         "digests": digests,
-        "agents": [agent.name for agent in agents if agent.active],
+        "agents": ended,
         "kept_until": None if kept_until is None else format_timestamp(kept_until),
         "squads_without_coordinator": squads,
         "review": names,
@@ -116,11 +117,7 @@ def revoke(
     )
     lines = [
         summary,
-        *(
-            f"its {'agent' if agent.host else 'bridge'} {agent.name} is revoked too"
-            for agent in agents
-            if agent.active
-        ),
+        *agent_lines,
         *(_warn_of_bridges(signing) if is_machine else ()),
         *_format_reverted_orders(before, after),
     ]
@@ -131,6 +128,22 @@ def revoke(
     lines += _describe_repairs(names, [squad for squad in squads if not is_owner(squad)])
     lines += _describe_kept(subject, kept_until, is_stolen=stolen is not None)
     return Result(value, [*lines, *_describe_exposure(signing, after)], gaps)
+
+
+def _describe_agents(agents: list[Member], roster: Roster | None) -> tuple[list[str], list[str]]:
+    """Return the names of the agents that have ended with a machine, and a line for each agent."""
+    ended, lines = [], []
+    for exposed in (agent for agent in agents if agent.live_keys):
+        name = exposed.name
+        member = roster.get_member(name) if roster else None
+        if member is None or not member.active:
+            ended.append(name)
+            lines.append(f"its {'agent' if exposed.host else 'bridge'} {name} is revoked too")
+        elif member.host != exposed.host:
+            lines.append(f"its agent {name} passes to its standby {member.host}; see `peer status`")
+        else:
+            lines.append(f"{name} continues on {member.host}, and no longer has a standby")
+    return ended, lines
 
 
 def _is_machine(signing: SigningSession, keys: Collection[str]) -> bool:

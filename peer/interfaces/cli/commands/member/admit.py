@@ -20,7 +20,7 @@ from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
 from peer.membership.stewards.admission import AdmissionRequest, admit_peers
 from peer.membership.stewards.describe import format_key_fingerprint
-from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.signing import SigningSession, load_admitted_roster
 from peer.platform.terminal import is_terminal
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Roster
@@ -112,22 +112,25 @@ def command(
         changed.update(changed_names)
         return roster, is_signed
 
+    before = load_admitted_roster(signing)
     roster, _ = signing.retry_on_conflict(attempt)
-    outcomes = [_describe(signing, roster, name, is_changed=name in changed) for name in names]
+    outcomes = [
+        _describe(signing, before, roster, name, is_changed=name in changed) for name in names
+    ]
     values = [value for value, _ in outcomes]
     lines = [line for _, outcome in outcomes for line in outcome]
     output.print_committed(invocation, values if names[1:] else values[0], lambda: lines)
 
 
 def _describe(
-    signing: SigningSession, roster: Roster, name: str, *, is_changed: bool
+    signing: SigningSession, before: Roster, roster: Roster, name: str, *, is_changed: bool
 ) -> tuple[Row, list[str]]:
     """Return the outcome for one member, as JSON and as lines."""
     member = roster.get_member(name)
     assert member is not None
     key = next(entry.key for entry in member.keys if entry.state == "active")
     key_fingerprint = format_key_fingerprint(key)
-    value = {
+    value: Row = {
         "name": name,
         "fingerprint": key_fingerprint,
         "roster": roster.version,
@@ -138,6 +141,16 @@ def _describe(
     if member.host:
         value["host"] = member.host
         lines.append(f"it is an agent of {member.host}, and starts at that machine's next sync")
+    if spare := member.spare:
+        spare_fingerprint = format_key_fingerprint(spare.key)
+        value |= {"standby": spare.host, "standby_fingerprint": spare_fingerprint}
+        earlier = before.get_member(name)
+        if is_changed and earlier and earlier.get_key_state(spare.key) is None:
+            lines = [f"{spare.host} is now the standby of {output.bold(name)}  {spare_fingerprint}"]
+            if earlier.spare and earlier.spare.host != spare.host:
+                lines.append(f"it replaces {earlier.spare.host}, which deletes its key and secrets")
+        else:
+            lines.append(f"its standby is {spare.host}  {spare_fingerprint}")
 
     signer = signing.identity
     folder = get_identity_dir(signing.home, "peers", f"{name}@{signer.cluster}", signer.network)
