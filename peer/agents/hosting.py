@@ -41,6 +41,7 @@ from peer.agents.definition.paths import check_directory, check_unconfined_paths
 from peer.agents.identities import (
     create_key,
     delete_identity,
+    delete_standby,
     forget_standby,
     get_agent_folder,
     get_key_state,
@@ -600,6 +601,8 @@ def delete_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
                     withdraw_offers(agent)
                 _withdraw(agent)
         delete_identity(host, removal.name)
+    elif removal.member_keys:  # A revocation has made this standby its host.
+        delete_standby(host, removal.name)
 
 
 def _notify_senders(host: LocalPeer, removal: AgentRemoval) -> None:

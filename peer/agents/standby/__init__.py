@@ -1,6 +1,7 @@
 """Keep a second machine ready to continue an agent, with a spare key that needs no steward.
 
-    preparation  Make the spare key, ask for its listing, and give it up.
+    preparation  Make the spare key, and ask for its listing.
+    listing      Keep that request published, and give the key up.
     grants       Compare an agent's grants with those that the owner has confirmed here.
     readiness    Find what would keep the agent from working here.
     evidence     Tell a dead host from a standby that is cut off, and find work that is due.

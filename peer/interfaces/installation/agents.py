@@ -16,21 +16,27 @@ from peer.agents.hosting import (
     delete_agent,
     join_agent,
     open_agent,
+    refresh_roster,
     store_agent,
 )
 from peer.agents.identities import get_agent_folder, lock_agents
 from peer.agents.moving.plan import MovePlan
 from peer.agents.moving.restore import trust_handover
 from peer.agents.replication.receive import delete_used_copies
+from peer.agents.standby.listing import end_standby
 from peer.agents.standby.preparation import prepare_standby
 from peer.agents.standby.readiness import check_standby
-from peer.agents.standby_record import Standby
+from peer.agents.standby.step_down import must_step_down
+from peer.agents.standby_record import Standby, find_standby
 from peer.home import lock, marks
+from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule
 from peer.home.storage import paths
 from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.delegation import revoke_keys
 from peer.membership.stewards.describe import format_key_fingerprint
+from peer.membership.stewards.key_rotation import update_cluster_keys
 from peer.membership.stewards.signing import SigningSession
 from peer.service.scheduling import install
 from peer.service.scheduling.demand import update_service_demand
@@ -42,6 +48,7 @@ from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import SomaError
+from soma_protocol.governance.documents import Member
 from soma_protocol.records import record, replace
 
 
@@ -192,6 +199,47 @@ def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
     _update_host(host)
     if removal.unanswered:
         tick_peer(host)  # The notices to their senders need not wait for the scheduler.
+
+
+def find_spared_agent(host: LocalPeer, name: str) -> Member | None:
+    """Return an agent that belongs to another machine and has, or will get, this one as standby.
+
+    Raises:
+        SomaError: The agent has yet to step down here, or the shared folder cannot be read.
+    """
+    member = refresh_roster(host).get_member(name)
+    if member is None:
+        return None
+    if must_step_down(host, member):
+        tick_peer(host)  # The new host also needs the report of its stop.
+        if must_step_down(host, member):
+            raise SomaError(f"{name} is still ending a turn here", "repeat this in a moment")
+    if member.spare and member.spare.host == host.name:
+        return member
+    is_running = get_agent_folder(host, name) in list_agent_folders(host.folder)
+    # A key that is active beside a spare one has signed its term, but not finished its takeover.
+    is_hosted = is_running or (member.active and member.host == host.name and not member.spare)
+    return member if find_standby(host, name) and not is_hosted else None
+
+
+def remove_standby(host: LocalPeer, member: Member, signing: SigningSession | None) -> str | None:
+    """End a machine's service as an agent's standby, and return any command for a steward.
+
+    Raises:
+        ShareError: The shared folder cannot be written.
+    """
+    end_standby(host, member)
+    _update_host(host)
+    current = get_authorization(host).find_member(member.name) or member
+    # A key that this machine has lost cannot resign.
+    lost_key = current.spare.key if current.spare and current.spare.host == host.name else None
+    if signing is not None:
+        if lost_key:
+            revoke_keys(signing, [lost_key], host.identity.cluster, "the standby was removed")
+        update_cluster_keys(signing, host.identity.cluster)
+        _update_host(host)
+    tick_peer(host)
+    return f"peer member revoke -- {lost_key}" if lost_key and signing is None else None
 
 
 def _update_host(host: LocalPeer) -> None:

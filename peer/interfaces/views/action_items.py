@@ -363,7 +363,9 @@ def _make_applicant_item(peer: LocalPeer, applicant: Applicant) -> ActionItem:
     if applicant.host:
         text = f"{applicant.host} has added the agent {applicant.name}, which is not admitted yet"
         remedy = f"run `{applicant.command}`"
-        if applicant.is_moving:
+        if applicant.is_spare:
+            text = f"{applicant.host} asks to be the standby of the agent {applicant.name}"
+        elif applicant.is_moving:
             text = f"{applicant.host} asks to take over the agent {applicant.name}"
     elif not applicant.member:
         text = f"{applicant.name} is waiting to be admitted with the key {applicant.fingerprint}"

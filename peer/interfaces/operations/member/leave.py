@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from peer.agents.standby_record import list_standbys
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
@@ -15,7 +16,7 @@ from peer.platform.shell import quote_argument
 from peer.service.hooks import ServiceHooks
 from peer.service.scheduling.install import remove_schedule
 from peer.trust.governance.home_peers import list_link_folder_peers
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import SomaError, UsageError
 
 
 @operation("member leave", examples=["peer member leave --as core"])
@@ -31,6 +32,9 @@ def leave(peer: LocalPeer) -> Result[Row]:
     folder = peer.folder
     assert folder is not None
     require_no_agents(folder, peer.name)
+    if standbys := list_standbys(peer):
+        commands = ", ".join(f"`peer agent remove {standby.name}`" for standby in standbys)
+        raise UsageError(f"{peer.name} cannot leave while it is a standby", f"first run {commands}")
     extensions = list_hooks(ServiceHooks)
     for hooks in extensions:
         hooks.prepare_departure(peer)

@@ -55,8 +55,8 @@ def revoke(
     """Revoke the keys of WHO within SCOPE. This cannot be undone.
 
     WHO is a member, an unused invitation, a pool, a delegated steward or a key. A member's items
-    in transit and its agents without a standby are revoked with it. For a steward's stolen key, use `peer steward
-    reset`. WHO needs a new key to return.
+    in transit and its agents without a standby are revoked with it. For a steward's stolen key,
+    use `peer steward reset`. WHO needs a new key to return.
 
     Note: Its owner's other machines keep the messages and insights that they have received. The
     documents of a steward become invalid too, except halts, denials, and a charter or roster

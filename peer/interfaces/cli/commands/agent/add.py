@@ -27,6 +27,7 @@ from peer.agents.teams import list_team_risks, plan_team, read_team
 from peer.agents.turns.causes import get_text
 from peer.agents.workspace.omissions import list_omissions
 from peer.engines.environment import record_user_environment
+from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.text import format_count, one_line
 from peer.interfaces.cli.arguments import parse_directory
@@ -38,11 +39,19 @@ from peer.interfaces.cli.mcp_servers import ServerImport, finish_servers
 from peer.interfaces.cli.prompts import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.signing import passphrase_option
 from peer.interfaces.formatting import output
-from peer.interfaces.installation.agents import AddedAgent, add_agent, add_team, remove_agent
+from peer.interfaces.installation.agents import (
+    AddedAgent,
+    add_agent,
+    add_team,
+    find_spared_agent,
+    remove_agent,
+    remove_standby,
+)
 from peer.interfaces.parameters import parse_name
 from peer.platform.terminal import is_terminal
 from peer.service.tick.receiving import fetch_presence
 from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.governance.documents import Member
 from soma_protocol.records import replace
 
 _TEAM_OPTIONS = frozenset(("engine", "sandbox", "budget"))
@@ -283,12 +292,15 @@ def remove_command(
     """Stop the agent NAME and end its membership. Its directory is kept.
 
     Its key, messages, turns and snapshots are deleted here. Repeat the command on your other
-    machines to delete their copies.
+    machines to delete their copies. On the agent's standby, it ends only the standby.
 
     Note: `peer agent log NAME` still lists its changing calls. The name can be added again.
     """
     name = parse_name(name)
     host = open_host(invocation, "remove agents")
+    if member := find_spared_agent(host, name):
+        _remove_standby(invocation, host, member, passphrase_file)
+        return
     removal = plan_removal(host, name, fetch_presence)
     if removal.is_copy:
         changes = [f"delete this machine's copy of the files, messages and turns of {name}"]
@@ -324,6 +336,31 @@ def remove_command(
         lines.append(f"  {revoke_command}")
     if machines := ", ".join(removal.copy_machines):
         lines.append(f"any copy on {machines} stays until you repeat this command there")
+    output.print_committed(invocation, value, lambda: lines)
+
+
+def _remove_standby(
+    invocation: Invocation, host: LocalPeer, member: Member, passphrase_file: str | None
+) -> None:
+    name = member.name
+    command = remove_standby(host, member, open_steward(invocation, host, passphrase_file))
+    value = {
+        "name": name,
+        "directory": None,
+        "dropped_messages": 0,
+        "copy_machines": [],
+        "revoke_command": command,
+        "standby": host.name,
+    }
+    lines = [
+        f"{host.name} is no longer the standby of {output.bold(name)}",
+        "its spare key and its secrets are deleted here, and its copy stays",
+    ]
+    if member.active and member.host != host.name:
+        lines.append(f"to remove {name} itself, run this on {member.host}")
+    if command:
+        lines.append("its key was missing, so it is listed until a steward runs:")
+        lines.append(f"  {command}")
     output.print_committed(invocation, value, lambda: lines)
 
 
