@@ -30,10 +30,16 @@ from soma_protocol.governance.documents import (
     Steward,
 )
 from soma_protocol.governance.pools import Lease, LeaseList
+from soma_protocol.governance.terms import Term
 from soma_protocol.governance.tickets import Admission, JoinRequest
 from soma_protocol.governance.trust import StewardBody, build_root_trust, get_document_scope
 from soma_protocol.governance.verify import build_marker
-from soma_protocol.governance.verify_tickets import sign_admission, sign_lease_list, sign_request
+from soma_protocol.governance.verify_tickets import (
+    sign_admission,
+    sign_lease_list,
+    sign_request,
+    sign_term,
+)
 from soma_protocol.messages import (
     Alert,
     Answer,
@@ -309,6 +315,9 @@ DOCUMENTS = {
             leases=(Lease(request=canonical.decode(_REQUEST_DATA), since=AT, until=AT + 1),),
         ),
         CORE,
+    ),
+    "term": sign_term(
+        Term(network=NETWORK, agent="core", key=CORE.key, number=1, at=AT, copy_at=AT), CORE
     ),
     "admission": sign_admission(
         Admission(request=canonical.decode(_REQUEST_DATA), at=AT, key=CORE.key), CORE

@@ -33,6 +33,7 @@ from soma_protocol.governance.documents import (
     Roster,
 )
 from soma_protocol.governance.pools import LeaseList
+from soma_protocol.governance.terms import Term
 from soma_protocol.governance.tickets import Admission, JoinRequest
 from soma_protocol.governance.verify import NetworkMarker
 from soma_protocol.live import StepReport, Watch
@@ -45,6 +46,7 @@ DIALECT = "https://json-schema.org/draft/2020-12/schema"
 _PEER_DOCUMENTS = {  # Signed by one peer.
     "admission": Admission,
     "leases": LeaseList,
+    "term": Term,
     "page": page.PageHeader,
     "card": Card,
     "copy": CopyManifest,

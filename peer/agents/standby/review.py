@@ -4,7 +4,7 @@
 |----------------------|----------------------|-----------------------------------------------|
 | spare, still running | any                  | Step down                                     |
 | not listed yet       | any                  | Check the readiness                           |
-| retired or revoked   | any                  | Delete the key and the secrets                |
+| ended, or removed    | any                  | Delete the key and the secrets                |
 | spare                | alive, or halted     | Check the readiness                           |
 | spare                | dead, with due work  | Take over if that is safe, and otherwise ask  |
 | active, not running  | this one             | Take over if it is ready, and otherwise ask   |
@@ -21,6 +21,7 @@ from peer.agents.replication.copies import find_copy
 from peer.agents.replication.receive import receive_copies
 from peer.agents.standby import evidence
 from peer.agents.standby.approval import build_takeover
+from peer.agents.standby.listing import is_promoted_by_removal, review_listing
 from peer.agents.standby.readiness import check_standby, record_problem, review_plan
 from peer.agents.standby.step_down import must_step_down, step_down
 from peer.agents.standby.stop_report import report_unused_term
@@ -67,12 +68,9 @@ def _review_agent(host: LocalPeer, name: str) -> None:
         return
     if (stored := find_standby(host, name)) is None:
         return
-    state = member.get_key_state(stored.key)
     if identities.get_agent_folder(host, name) in list_agent_folders(host.folder):
         identities.forget_standby(host, name)  # A kill has interrupted the end of a move.
-    elif state in ("retired", "compromised") or not member.active:
-        identities.delete_standby(host, name)
-    else:
+    elif review_listing(host, member, stored):
         _watch_host(host, member, report_unused_term(host, member, stored))
 
 
@@ -125,7 +123,8 @@ def _explain_question(
     if not plan.config.has_sandbox:
         return "it has no sandbox"
     if silence is None:
-        return ""
+        is_unclear = is_promoted_by_removal(host, plan.member)
+        return "its other key is revoked, but not that key's machine" if is_unclear else ""
     if not evidence.has_watched(host, silence):
         return f"{host.name} was asleep or offline for part of that time"
     has_contact = evidence.find_contact_ms(host, plan.member) > silence.overdue_ms

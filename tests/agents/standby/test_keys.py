@@ -106,7 +106,8 @@ def test_spare_key_waits_until_every_member_is_upgraded(office, monkeypatch):
         office.pass_ticks(1, office.server)
     ask_to_stand_by(office.mini)
     refusal = office.laptop.run(["member", "admit", "books"])
-    assert refusal.exit_code and "members: server; upgrade" in " ".join(refusal.stderr.split())
+    assert refusal.exit_code
+    assert "members: server; upgrade" in " ".join(refusal.stderr.split())
     assert list_live_keys(office) == {"server": "active"}
     assert "the standby of books cannot work yet" in office.laptop.run(["status"]).stdout
     office.pass_ticks(1)
@@ -237,8 +238,14 @@ def test_invalid_terms_change_nothing_and_a_deleted_one_returns(office):
 def test_reset_without_one_machine_leaves_the_agent_with_the_other(office, dropped, host):
     """STANDBY-8."""
     office.prepare()
-    office.laptop("steward", "reset", "--drop", dropped, "--yes")
+    office.pretend_sandbox()
+    reset = ["steward", "reset", "--drop", dropped]
+    office.laptop(*reset, "--confirm", office.laptop.run(reset).stderr.split()[-1])
     assert list_live_keys(office) == {host: "active"}
+    office.pass_ticks(2, getattr(office, host), office.laptop)
+    office.laptop("member", "admit", "books")  # Its new card proves its encryption key.
+    office.ask("One.")
+    assert list_served(getattr(office, host)) == ["One."]
 
 
 def test_new_key_of_a_stolen_host_leaves_the_agent_with_the_standby(office):

@@ -1,0 +1,45 @@
+"""A linked cluster follows a takeover that no roster has absorbed."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.trust.governance.remote_members import get_remote_member
+from tests.support.agent_machines import Machine
+from tests.support.links import link_clusters
+
+pytestmark = pytest.mark.integration
+
+
+def test_linked_cluster_reaches_and_verifies_an_agent_on_its_standby(office, tmp_path):
+    """TERM-4, LINK-18, LINK-20."""
+    laptop, mini = office.laptop, office.mini
+    plant = Machine(tmp_path / "plant")
+    plant.base.mkdir()
+    options = ("--cluster", "plant", "--no-passphrase", "--every", "never")
+    plant("init", str(plant.share), *options, env={"USER": "lee", "LOGNAME": "lee"})
+    link_clusters(plant, laptop)
+    office.server("agent", "add", "books", "--export", "--yes")
+    office.pass_ticks(1)
+    office.pretend_sandbox()
+    office.prepare()
+    office.pass_ticks(1, *office.machines, plant)
+    [chain] = plant.share.glob("peers/*/links/lab.json")
+    earlier_chain = chain.read_bytes()
+
+    office.ask("Wake up.")
+    office.pass_ticks(4, laptop, mini, plant)
+    assert office.find_host() == "mini"
+    mini("knowledge", "add", "a fact from the standby", "--as", "books")
+    plant("send", "books@lab", "Hello.")
+    office.pass_ticks(3, plant, laptop, mini)
+    assert "Hello." in [
+        message["text"] for message in mini("inbox", "--as", "books", "--json").json
+    ]
+    hits = plant("knowledge", "search", "fact", "--json").json["hits"]
+    assert [(hit["from"], hit["unverified"]) for hit in hits] == [("books@lab", False)]
+
+    chain.write_bytes(earlier_chain)
+    plant("send", "books@lab", "Again.")
+    with plant.open("lee") as peer:
+        assert get_remote_member(peer, "books@lab").host == "mini"
