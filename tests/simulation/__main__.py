@@ -12,6 +12,7 @@ command exits with 1 if an invariant was violated.
 from __future__ import annotations
 
 import argparse
+import gc
 import os
 import signal
 import sys
@@ -26,6 +27,7 @@ from tests.simulation.simulator.plan import Plan
 from tests.simulation.simulator.results import RunResult
 from tests.simulation.simulator.run import run_simulation
 from tests.simulation.simulator.scenario import load_scenario, validate_fault_name
+from tests.simulation.standbys import run as standbys
 from tests.simulation.tools import replay
 from tests.simulation.tools.campaign import PlanResult, run_campaign
 from tests.simulation.tools.minimise import minimise_plan
@@ -130,6 +132,19 @@ def _print_progress(runs: int, best: RunResult) -> None:
     print(f"run {runs}: {size}", file=sys.stderr)
 
 
+def _run_standbys(parser: argparse.ArgumentParser, args: argparse.Namespace) -> int:
+    """Run the scenario that has real homes instead of a plan, in this process."""
+    gc.set_threshold(100_000, 20, 100)  # As in pytest, since a run allocates much.
+    if args.command == "run":
+        if args.peers or args.ticks or args.faults:
+            parser.error(f"{standbys.SCENARIO} takes only --seed")
+        return standbys.print_seeds(range(args.seed, args.seed + 1), shows_events=True)
+    if args.seeds is None:
+        parser.error(f"{standbys.SCENARIO} needs --seeds")
+    first_seed = SystemClock().wall_ms() if args.first is None else args.first
+    return standbys.print_seeds(range(first_seed, first_seed + args.seeds), shows_events=False)
+
+
 def main(arguments: list[str]) -> int:
     """Run a command line and return its exit code."""
     parser = argparse.ArgumentParser(
@@ -157,6 +172,8 @@ def main(arguments: list[str]) -> int:
     command.add_argument("target", metavar="SEED|FILE")
     command.add_argument("--minimise", action="store_true")
     args = parser.parse_args(arguments)
+    if getattr(args, "scenario", "") == standbys.SCENARIO:
+        return _run_standbys(parser, args)
     if args.command == "run":
         scenario = load_scenario(args.scenario)
         return run_plan(

@@ -25,9 +25,9 @@ class VirtualClock:
         boots: The number of times that the machine has started.
     """
 
-    def __init__(self, true_time: Callable[[], int]) -> None:
+    def __init__(self, true_time: Callable[[], int], booted_ms: int | None = None) -> None:
         self._true_time = true_time
-        self._booted_ms = true_time() - 600_000
+        self._booted_ms = true_time() - 600_000 if booted_ms is None else booted_ms
         self.offset_ms = 0
         self.boots = 1
 
@@ -47,6 +47,10 @@ class VirtualClock:
         """Simulate a reboot: change the boot id and restart the monotonic clock at zero."""
         self._booted_ms = self._true_time()
         self.boots += 1
+
+    def skip_sleep(self, duration_ms: int) -> None:
+        """Simulate the end of a sleep, during which the monotonic clock has stood still."""
+        self._booted_ms += duration_ms
 
 
 class ObservedDatabase(Database):
