@@ -41,7 +41,7 @@ PUBLIC_FIELDS: Final = frozenset(
     (
         *("network", "author", "key", "epoch", "seq", "tick", "at", "next_tick_ms", "lifecycle"),
         *("type", "earlier_epochs", "halted", "software", "resident"),
-        *("feed", "pending_recipients", "heads", "encrypted", "wrapped_keys"),
+        *("feed", "pending_recipients", "heads", "terms", "encrypted", "wrapped_keys"),
     )
 )
 PRIVATE_FIELDS: Final = tuple(name for name in field_names(Heartbeat) if name not in PUBLIC_FIELDS)

@@ -378,6 +378,7 @@ class Heartbeat:
         feed: The newest page of the peer's feed.
         pending_recipients: The peers that have messages waiting in this peer's outbox.
         heads: Copies of the stewards' signed document heads.
+        terms: The highest known term of each agent with a standby, if that is not 0.
         witnessed_header: The signed header of another peer's feed page, which others compare with
             their copy to detect equivocation.
         agent: The peer's role and state, if it is an agent.
@@ -406,6 +407,7 @@ class Heartbeat:
     feed: FeedHead | None = None
     pending_recipients: Annotated[tuple[PeerName, ...], AtMost(limits.pending_recipients_max)] = ()
     heads: Annotated[tuple[dict[str, Any], ...], AtMost(limits.heads_max)] = ()
+    terms: dict[PeerName, Seq] | None = None
     witnessed_header: dict[str, Any] | None = None
     agent: AgentStatus | None = None
     spending: Spending | None = None

@@ -3,10 +3,22 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 
+from peer import Turn
+from peer.agents.connections.clients import open_transport, send_approved_calls
 from tests.support.agent_machines import Machine
 from tests.support.moves import take_turns
-from tests.support.standbys import Office, refund
+from tests.support.standbys import Office
+
+
+def refund(turn: Turn) -> str:
+    """Refund the order that a request or a reminder names, also in a continuation."""
+    continued = (cause.message for cause in turn.briefing.causes if cause.message)
+    for text in dict.fromkeys(message.text for message in (*turn.messages, *continued)):
+        if text.startswith('{"order"'):
+            turn.call("shop", "POST", "/refunds", data=text)
+    return "Refunded."
 
 
 def take_over(office: Office, machine: Machine | None = None) -> None:
@@ -48,3 +60,10 @@ def list_calls(office: Office, machine: Machine | None = None) -> dict[str, tupl
 def list_notes(office: Office) -> list[str]:
     """Return the notes in the owner's inbox."""
     return [row["text"] for row in office.laptop("inbox", "--json").json if row["kind"] == "note"]
+
+
+def send_approved(office: Office, machine: Machine | None = None) -> list[str]:
+    """Send the agent's approved calls in this process, and return `list_made`."""
+    with (machine or office.mini).open("books") as agent:
+        send_approved_calls(agent, partial(open_transport, agent, agent))
+    return list_made(office)

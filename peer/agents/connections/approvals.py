@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 
+from peer.agents.connections.absence import is_news_expected
 from peer.agents.connections.actions import attach_journal, describe_call
 from peer.agents.connections.doubt import describe_rival_call, describe_rivals
 from peer.agents.connections.fields import (
@@ -88,6 +89,8 @@ _TITLE_CHARS = 120
 def announce_calls(agent: LocalPeer) -> None:
     """Ask the owner about each call that has come to wait, once. A tick repeats a failure."""
     for call in filter(is_unannounced, agent.home[CallStore].list_open()):
+        if is_news_expected(agent, call):
+            continue
         with suppress(SomaError):
             if find_host_folder(agent.folder):
                 with open_host(agent) as host:
@@ -421,7 +424,7 @@ def _list_undecided_calls(agent: LocalPeer) -> list[StoredCall]:
         call for call in agent.home[CallStore].list_open() if call.state in ("held", "unknown")
     ]
     obsolete = find_obsolete_calls(agent, calls)
-    return [call for call in calls if call.id not in obsolete]
+    return [call for call in calls if not (call.id in obsolete or is_news_expected(agent, call))]
 
 
 def _is_moving(agent: LocalPeer) -> bool:

@@ -50,11 +50,13 @@ from peer.agents.connections.rivals import ask_about_rivals
 from peer.agents.connections.rules import list_suspended_rules, match_rules
 from peer.agents.connections.secrets import mask_files, mask_text
 from peer.agents.connections.states import (
+    ABSENT,
     HELD_BY_SERVICE,
     MAX_HELD_CHARS,
     MAX_JOURNAL_CHARS,
     await_call,
     compute_approval_id,
+    describe_absence,
     describe_correction,
     describe_outcome,
     explain_lost_permission,
@@ -197,8 +199,8 @@ class ConnectionClient:
                 return self._read(call, attempt)
         except (NotSentError, NoReplyError) as error:
             return CallResult("failed", str(error))
-        read_orders(agent)
-        gap = self._fetch_input(call, turn.request_id)
+        absence = describe_absence(read_orders(agent))
+        gap = self._fetch_input(call, turn.request_id) or absence
         unread = list_unread_for_call(agent, call, self._require_turn(attempt))
         if unread and attempt.steer and attempt.steer([cause.subject for cause in unread]):
             return CallResult("refused", _STEERED)
@@ -250,11 +252,11 @@ class ConnectionClient:
             self._connect()
         except NotSentError as error:
             problem = str(error)
-        read_orders(agent)
+        returned_at = read_orders(agent)
         call = agent.home[CallStore].find(call_id)
         gap = self._fetch_input(call.call, find_request_id(agent, call)) if call else ""
         # An outage delays an automatic attempt, but not a call that was approved in spite of it.
-        if call and gap and (call.is_unasked or call.is_retrying):
+        if call and ((gap and call.is_unasked) or ((gap or returned_at) and call.is_retrying)):
             return
         with agent.home.transaction():
             call = agent.home[CallStore].find(call_id)
@@ -272,7 +274,11 @@ class ConnectionClient:
                 else:
                     hold_again(agent, call, f"it was NOT sent, because {reason}")
                 return
-            call = call._replace(approved_until=agent.clock.wall_ms() + DAY_MS)
+            if returned_at and (call.is_unasked or call.changed_at < returned_at):
+                _hold_after_absence(agent, call, returned_at)
+                return
+            if not call.is_unasked:
+                call = call._replace(approved_until=agent.clock.wall_ms() + DAY_MS)
             if problem:
                 self._record_not_sent(call, problem)
                 return
@@ -415,6 +421,7 @@ class ConnectionClient:
         held = new._replace(
             state="held",
             reason=doubt,
+            rule_hash=hash_rule(verdict.rule) if verdict.rule and doubt.startswith(ABSENT) else "",
             exceeded_limit=verdict.reason,
             send_count=0,
             sent_at=0,
@@ -529,6 +536,13 @@ def derive_idempotency_key(agent: LocalPeer, call: Call, turn: TurnRecord) -> st
     count = sum(stored.is_identical(call) and stored.send_count > 0 for stored in earlier)
     text = json.dumps([agent.name, first.get("kind"), first.get("id"), *call, count])
     return canonical.encode_base32(sha256(text.encode()).digest()[:16])
+
+
+def _hold_after_absence(agent: LocalPeer, call: StoredCall, returned_at: int) -> None:
+    """Stop a call that a rule, or an approval from before its machine's absence, has permitted."""
+    waiting = call._replace(state="unknown" if call.is_in_doubt else "held", sent_at=0)
+    reason = describe_absence(returned_at)
+    save_call(agent, waiting._replace(reason=reason, is_approved=False, is_announced=False))
 
 
 def _take_unused_approval(agent: LocalPeer, new: StoredCall, turn: TurnRecord) -> StoredCall | None:

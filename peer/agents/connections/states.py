@@ -54,6 +54,7 @@ RETRY_PERIOD_MS = HOUR_MS  # A service remembers an `Idempotency-Key` only for s
 INTERRUPTED = "its process ended before the reply came"
 HELD_BY_SERVICE = "the service holds it for an approval of its own, and may make it after that"
 UNREAD = "a further message or mail had come that may correct it, and its turn had not read that"
+ABSENT = "its machine has had no news since it was off or asleep, so a standby may have made it"
 MAX_JOURNAL_CHARS = 2_000
 MAX_HELD_CHARS = 16_000  # Of a call that a person must read, and that must fit into a message.
 _MAX_REFUSAL_CHARS = 400  # Of a reply that is no result.
@@ -127,6 +128,8 @@ def describe_outcome(call: StoredCall) -> str:
         description = _RETRYING
     elif call.is_queued:
         description = "It has not left yet, and this machine keeps trying to send it"
+    elif awaits_news(call):
+        description = "This machine has not made it yet, and does so once it has news or approval"
     elif call.state == "failed" and call.approved_until:
         description += " within a day, unchanged, without a new approval"
     reason = call.reason or (call.exceeded_limit if call.state == "held" else "")
@@ -234,6 +237,17 @@ def hold_again(agent: LocalPeer, call: StoredCall, reason: str) -> StoredCall:
     """Ask for a new approval of a permitted call that has certainly not left."""
     held = call._replace(state="held", reason=reason, send_count=0, sent_at=0, rule_hash="")
     return save_call(agent, held._replace(is_approved=False, is_announced=False, approved_until=0))
+
+
+def describe_absence(returned_at: int) -> str:
+    """Return the reason for a result of `read_orders`, or "". Each return gives a new approval."""
+    return f"{ABSENT} ({format_timestamp(returned_at)})" if returned_at else ""
+
+
+def awaits_news(call: StoredCall) -> bool:
+    """Return whether a permitted call is held only because of its machine's absence (STANDBY-7)."""
+    is_permitted = bool(call.rule_hash or call.decided_by)
+    return call.state == "held" and is_permitted and call.reason.startswith(ABSENT)
 
 
 def explain_lost_permission(agent: LocalPeer, call: StoredCall) -> str:
@@ -360,7 +374,7 @@ def is_unannounced(call: StoredCall) -> bool:
 
 def awaits_decision(call: StoredCall) -> bool:
     """Return whether the owner has been asked about a call, so that a tick has nothing to do."""
-    return call.state in ("held", "unknown") and call.is_announced
+    return call.state in ("held", "unknown") and call.is_announced and not awaits_news(call)
 
 
 def update_calls(agent: LocalPeer) -> None:

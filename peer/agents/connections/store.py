@@ -273,11 +273,11 @@ class CallStore(Store):
         return [StoredCall(*row) for row in rows]
 
     def list_unasked(self, connection: str, since_ms: int, until_ms: int) -> list[PastCall]:
-        """Return a connection's calls that a rule has let pass, and that may have taken effect."""
+        """Return a connection's calls that a rule has let pass, and that may take effect."""
         rows = self._db.read(
             "SELECT rule_hash, connection, method, path, data, headers, uploads FROM call"
             " WHERE changed_at > ? AND changed_at <= ? AND connection = ? AND rule_hash <> ''"
-            " AND (send_count OR state = 'approved')",
+            " AND (send_count OR state IN ('approved', 'held'))",
             since_ms,
             until_ms,
             connection,

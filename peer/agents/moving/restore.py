@@ -14,7 +14,7 @@ from functools import partial
 
 from peer.agents import hosting, identities
 from peer.agents.connections.doubt import begin_doubt
-from peer.agents.connections.states import save_call
+from peer.agents.connections.states import ABSENT, save_call
 from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import Routine, save_agent_config
 from peer.agents.definition.directory import DEFINITION_FILE, write_definition
@@ -210,6 +210,8 @@ def _remove_unshown_rights(agent: LocalPeer, plan: MovePlan) -> None:
     home.db.write("DELETE FROM routine WHERE name IS NULL")
     home.db.write("UPDATE routine_run SET folder = ? WHERE folder <> ''", _LOST_FOLDER)
     home.db.write("DELETE FROM item WHERE id GLOB '*[^a-z0-9]*'")  # An id names a turn's folder.
+    # A call with this reason would be sent unasked.
+    home.db.write("UPDATE call SET reason = '' WHERE instr(reason, ?)", ABSENT)
     home[CallStore].revoke_unused_approvals()
     for call in home[CallStore].list_open():
         if plan.is_final and call.state == "approved":  # Otherwise its outcome is unknown.

@@ -147,10 +147,18 @@ def _finish_undo(peer: LocalPeer) -> None:
 
 
 def _review_other_hosts(peer: LocalPeer) -> None:
-    if peer.home.state.has(state_keys.RIVAL_HOSTS) and get_authorization(peer).may_act:
+    authorization = get_authorization(peer)
+    if not (authorization.may_act and authorization.member):
+        return
+    if peer.home.state.has(state_keys.RIVAL_HOSTS):
         from peer.agents.connections.rivals import review_rivals
 
         review_rivals(peer)
+    open_calls = peer.home[CallStore].list_open()
+    if authorization.member.spare or any(map(call_states.awaits_news, open_calls)):
+        from peer.agents.connections.absence import review_absence
+
+        review_absence(peer)
 
 
 def _list_unserved_goals(peer: LocalPeer) -> list[str]:

@@ -244,10 +244,17 @@ def build_heartbeat(peer: LocalPeer, lifecycle: str, seq: int, halted: bool) -> 
         feed=feed,
         pending_recipients=tuple(pull_recipients[: limits.pending_recipients_max]),
         heads=get_heartbeat_heads(peer),
+        terms=_list_terms(peer),
         witnessed_header=_sample_witnessed_page(peer),
         agent=_load_agent_status(peer),
         extra_fields=build_sections(peer),
     )
+
+
+def _list_terms(peer: LocalPeer) -> dict[str, int] | None:
+    roster = get_authorization(peer).roster
+    members = roster.members if roster else ()
+    return {member.name: member.term for member in members if member.spare and member.term} or None
 
 
 def build_sections(peer: LocalPeer) -> dict[str, Any] | None:

@@ -266,6 +266,7 @@ DOUBT_UNTIL = IntKey("doubt_until")  # Records of the work before this time may 
 CALLS_LOST_UNTIL = IntKey("calls_lost_until")  # The same, except for a move that was handed over.
 RIVAL_HOSTS = TextKey("rival_hosts")  # The machines that may still run the agent, as words.
 RIVALRY = TextKey("rivalry")  # See `peer.agents.turns.rivals`.
+CHECKED_RETURN = IntKey("checked_return")  # The host's latest return that found no takeover.
 DOUBT_AWAITS_ADMISSION = IntKey("doubt_awaits_admission")  # The time of an unfinished move.
 PREDECESSOR_REMOVED_AT = IntKey("predecessor_removed_at")
 AGENT_REMOVAL = KeyFamily(TextKey, "agent_removal")  # The removed key, a space and the time.

@@ -2,21 +2,30 @@
 
 from __future__ import annotations
 
+from unittest.mock import Mock
+
 import pytest
 
+from peer.agents.identities import clear_identity
+from peer.agents.moving.restore import restore_agent
+from peer.agents.standby_record import find_standby, save_standby
+from peer.bus.mail.updates import send_update
+from soma_protocol.messages import Stopped
+from soma_protocol.records import replace
 from tests.support.moves import take_turns
 from tests.support.partitions import cut_off
-from tests.support.refunds import ask_refund, list_calls, list_notes, refund_order, serve, take_over
-from tests.support.standbys import refund
+from tests.support.refunds import (
+    ask_refund,
+    list_calls,
+    list_notes,
+    refund,
+    refund_order,
+    send_approved,
+    serve,
+    take_over,
+)
 
 pytestmark = pytest.mark.integration
-
-
-@pytest.fixture
-def prepared(office):
-    office.pretend_sandbox()
-    office.prepare()
-    return office
 
 
 def test_rules_cover_no_call_until_the_old_host_has_reported_its_stop(prepared):
@@ -56,5 +65,233 @@ def test_held_call_that_the_old_host_has_made_says_so_under_a_new_id(prepared):
     [note] = list_notes(office)
     assert "POST /refunds on shop" in note
     assert f"stay in {office.directory} on server." in note
-    assert "may not have reached laptop:\n> Refunded." in note
+    assert "may not have reached kay:\n> Refunded." in note
     assert take_turns(mini, refund) == []
+
+
+def test_approved_call_is_not_sent_once_the_old_host_has_reported_it(prepared):
+    """STANDBY-6."""
+    office = prepared
+    ask_refund(office, "A")
+    with cut_off(office, office.server):
+        serve(office, office.server)
+        take_over(office)
+        serve(office)
+        office.mini("approve", list_calls(office)["A"][0])
+    office.pass_ticks(1)
+    assert send_approved(office) == ["A"]
+    assert "HAS MADE" in list_calls(office)["A"][1]
+
+
+def test_held_call_and_reminder_continue_on_the_standby(prepared):
+    """STANDBY-5."""
+    office = prepared
+    path = office.directory / "agent.toml"
+    path.write_text(path.read_text().replace('"POST /refunds"', ""))
+    office.server("agent", "add", "books", str(office.directory), "--yes")
+    office.ask("Remember it.")
+    take_turns(office.server, lambda turn: turn.add_routine('{"order": "B"}', at="30m").name)
+    refund_order(office, "A", office.server)
+    office.pass_ticks(1)
+    take_over(office)
+    office.pass_ticks(1, office.laptop, office.mini, office.laptop)
+
+    [row] = [row for row in office.laptop("approve", "--json").json if row["sender"] == "mini"]
+    assert "server may have made this call" in row["notes"][0]
+    office.laptop("approve", row["id"])
+    office.pass_ticks(1, office.laptop, office.mini)
+    assert send_approved(office) == serve(office) == ["A"]
+    office.offset_ms += 30 * 60_000
+    office.laptop("tick")
+    assert serve(office) == ["A"]
+    assert list(list_calls(office)) == ["B"]
+    assert "Refunded." in office.list_answers()
+
+
+@pytest.mark.parametrize("has_worked", [False, True])
+def test_routine_is_doubted_again_only_if_the_old_host_has_worked(office, request, has_worked):
+    """STANDBY-6."""
+    path = office.directory / "agent.toml"
+    routine = """text = '{"order": "R"}'\nevery = "1h\""""
+    path.write_text(path.read_text().replace('text = "Report the sales."', routine))
+    office.server("agent", "add", "books", str(office.directory), "--yes")
+    request.getfixturevalue("prepared")
+    office.ask("Hello.")
+    with cut_off(office, office.server):
+        if has_worked:
+            serve(office, office.server)
+        take_over(office)
+        office.offset_ms += 3_600_000
+        office.laptop("tick")
+        serve(office)
+    office.mini("approve", list_calls(office)["R"][0], "--deny")
+    take_turns(office.mini)
+    office.pass_ticks(2)
+    made_before = len(serve(office))
+
+    office.offset_ms += 3_600_000
+    office.laptop("tick")
+    assert len(serve(office)) - made_before == (not has_worked)
+    assert ("R" in list_calls(office)) == has_worked
+
+
+def test_message_to_a_teammate_passes_the_doubt_on(prepared):
+    """STANDBY-5."""
+    office = prepared
+    office.ask("Hello.")
+    take_over(office)
+    take_turns(office.mini)
+    office.offset_ms += 1_000
+    office.ask("Pass it on.")
+    [briefing] = take_turns(office.mini, lambda turn: turn.send("kay", "Refund A."))
+    assert briefing.causes[0].may_be_begun
+    office.laptop("tick")
+    with office.laptop.open("kay") as laptop:
+        [note] = [each for each in laptop.home.messages.list_unread_since(0) if each.kind == "note"]
+    assert b'"is_in_doubt":true' in note.data
+
+
+@pytest.mark.parametrize(("sender", "term"), [("laptop", 1), ("server", 0)])
+def test_report_of_another_machine_or_term_changes_nothing(prepared, sender, term):
+    """STANDBY-6, FORMAT-360."""
+    office, machine = prepared, getattr(prepared, sender)
+    office.ask("Hello.")
+    take_over(office)
+    with machine.open({"laptop": "kay"}.get(sender, sender)) as peer, peer.home.transaction():
+        send_update(peer, "books@lab", Stopped(term=term, has_worked=False))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("peer.agents.standby.review.step_down", lambda *_: False)
+        office.pass_ticks(2)
+    with office.mini.open("books") as agent:
+        assert agent.home.db.read_int("SELECT count(*) FROM item WHERE kind = 'stopped'") == 1
+    assert refund_order(office, "A") == []
+
+
+@pytest.mark.parametrize(
+    "step",
+    ["stop_report._notify_owner", "step_down.keep_own_copy", "step_down.identities.clear_identity"],
+)
+def test_kill_while_stepping_down_neither_loses_nor_repeats_the_report(prepared, step):
+    """STANDBY-6."""
+    office, server = prepared, prepared.server
+    ask_refund(office, "A")
+    with cut_off(office, server):
+        serve(office, server)
+        take_over(office)
+    (office.directory / "NOTES.md").write_text("Birch costs 15.")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(f"peer.agents.standby.{step}", kill := Mock(side_effect=KeyboardInterrupt))
+        server.run(["tick"])
+    assert kill.called
+    office.pass_ticks(3)
+    [note] = list_notes(office)
+    assert "with changes that mini lacks" in note
+    assert serve(office) == ["A"]
+    assert "HAS MADE" in list_calls(office)["A"][1]
+
+
+def test_owner_confirms_from_another_machine_that_the_old_host_is_off(prepared):
+    """STANDBY-5, STANDBY-6."""
+    office, laptop, mini = prepared, prepared.laptop, prepared.mini
+    ask_refund(office, "A")
+    with cut_off(office, office.server):
+        serve(office, office.server)
+        take_over(office)
+        assert office.list_approvals(mini, "rival") == []
+        serve(office)
+        [question] = office.list_approvals(mini, "rival")
+        assert "approve ONLY if server is off" in question["notes"][0]
+        ask_refund(office, "B")
+        laptop("tick")
+        laptop("approve", question["id"])
+        office.pass_ticks(1, laptop, mini)
+        assert refund_order(office, "C") == ["A", "C"]
+        assert list(list_calls(office)) == ["A", "B"]
+        assert office.list_approvals(mini, "rival") == []
+    office.pass_ticks(2)
+    assert "HAS MADE" in list_calls(office)["A"][1]
+
+
+def test_denial_keeps_calls_held_until_the_old_host_is_revoked(prepared):
+    """STANDBY-5."""
+    office, laptop, mini = prepared, prepared.laptop, prepared.mini
+    ask_refund(office, "A")
+    take_over(office)
+    serve(office)
+    [question] = office.list_approvals(mini, "rival")
+    mini("approve", question["id"], "--deny")
+    assert refund_order(office, "B") == []
+    assert office.list_approvals(mini, "rival") == []
+    laptop("member", "revoke", "server", "--yes")
+    office.pass_ticks(2, laptop, mini)
+    assert refund_order(office, "C") == ["C"]
+
+
+def test_each_of_repeated_takeovers_awaits_its_own_report(prepared):
+    """STANDBY-5, STANDBY-6."""
+    office = prepared
+    made = []
+    for number, host in enumerate([office.mini, office.server, office.mini]):
+        office.ask("Hello.")
+        take_over(office, host)
+        assert refund_order(office, f"held {number}", host) == made
+        office.pass_ticks(8)
+        made.append(f"made {number}")
+        assert refund_order(office, made[-1], host) == made
+        office.pass_ticks(1)
+
+
+def test_takeover_that_never_ran_is_reported_too(prepared):
+    """STANDBY-6."""
+    office, laptop, server = prepared, prepared.laptop, prepared.server
+    office.ask("Hello.")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("peer.agents.standby.review.restore_agent", sign_only)
+        office.pass_ticks(3, laptop, office.mini)
+    office.pass_ticks(12, laptop, server)
+    for approval in office.list_approvals(server, "takeover"):
+        server("approve", approval["id"])
+    assert refund_order(office, "A", server) == []
+    assert "mini may have made" in list_calls(office, server)["A"][1]
+    office.pass_ticks(2)
+    assert refund_order(office, "B", server) == ["B"]
+
+
+def sign_only(host, plan, request_id):
+    """Take over, but leave the home as a kill just after the term's publication would."""
+    standby = find_standby(host, "books")
+    restore_agent(host, plan, request_id)
+    clear_identity(host, "books")
+    with host.home.transaction():
+        save_standby(host, replace(standby, signed_term=1))
+
+
+def test_move_back_before_the_report_has_come_keeps_the_doubt(prepared):
+    """STANDBY-5."""
+    office, server = prepared, prepared.server
+    ask_refund(office, "A")
+    with cut_off(office, server):
+        serve(office, server)
+        take_over(office)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("peer.agents.connections.rivals.receive_report", lambda *_: None)
+        office.pass_ticks(2)
+        office.move(server, living=office.mini)
+    office.pass_ticks(1)
+    assert refund_order(office, "B", server) == ["A", "B"]
+    assert list(list_calls(office, server)) == ["A"]
+
+
+def test_rival_outlasts_a_move_to_a_third_machine_and_reports_there(prepared):
+    """STANDBY-5, STANDBY-6."""
+    office, laptop, mini = prepared, prepared.laptop, prepared.mini
+    ask_refund(office, "A")
+    with cut_off(office, office.server):
+        serve(office, office.server)
+        take_over(office)
+        office.move(laptop, living=mini)
+        office.pass_ticks(1, laptop, mini)
+        assert refund_order(office, "B", laptop) == ["A"]
+    office.pass_ticks(2)
+    assert "HAS MADE" in list_calls(office, laptop)["A"][1]
+    assert refund_order(office, "C", laptop) == ["A", "C"]
