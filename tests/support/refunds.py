@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from functools import partial
 
 from peer import Turn
@@ -15,9 +16,10 @@ from tests.support.standbys import Office
 def refund(turn: Turn) -> str:
     """Refund the order that a request or a reminder names, also in a continuation."""
     continued = (cause.message for cause in turn.briefing.causes if cause.message)
-    for text in dict.fromkeys(message.text for message in (*turn.messages, *continued)):
-        if text.startswith('{"order"'):
-            turn.call("shop", "POST", "/refunds", data=text)
+    runs = (cause for cause in turn.briefing.causes if cause.routine)
+    texts = " ".join(source.text for source in (*turn.messages, *continued, *runs))
+    for data in dict.fromkeys(re.findall(r'\{"order": "[^"]*"\}', texts)):
+        turn.call("shop", "POST", "/refunds", data=data)
     return "Refunded."
 
 

@@ -57,12 +57,12 @@ def test_calls_that_wait_for_news_count_towards_their_limit(prepared):
     office.offset_ms += 3_600_000
     assert serve(office, server) == []
     office.pass_ticks(1, office.mini, server)
-    assert send_approved(office, server) == ["A"]
+    assert send_approved(office, server) == ["A"], list_calls(office, server)
     assert list(list_calls(office, server)) == ["B"]
 
 
 def test_new_heartbeats_that_overtake_the_term_release_no_call(prepared):
-    """STANDBY-7, FORMAT-361."""
+    """STANDBY-7, FORMAT-366."""
     office, server = prepared, prepared.server
     ask_refund(office, "A")
     with cut_off(office, server) as island:

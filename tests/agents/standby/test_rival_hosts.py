@@ -6,12 +6,14 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.agents.connections.rivals import receive_report
 from peer.agents.identities import clear_identity
 from peer.agents.moving.restore import restore_agent
 from peer.agents.standby_record import find_standby, save_standby
 from peer.bus.mail.updates import send_update
 from soma_protocol.messages import Stopped
 from soma_protocol.records import replace
+from tests.support import homes
 from tests.support.moves import take_turns
 from tests.support.partitions import cut_off
 from tests.support.refunds import (
@@ -96,7 +98,7 @@ def test_held_call_and_reminder_continue_on_the_standby(prepared):
     take_over(office)
     office.pass_ticks(1, office.laptop, office.mini, office.laptop)
 
-    [row] = [row for row in office.laptop("approve", "--json").json if row["sender"] == "mini"]
+    [row] = [row for row in office.laptop("approve", "--json").json if row.get("fields")]
     assert "server may have made this call" in row["notes"][0]
     office.laptop("approve", row["id"])
     office.pass_ticks(1, office.laptop, office.mini)
@@ -143,17 +145,17 @@ def test_message_to_a_teammate_passes_the_doubt_on(prepared):
     take_turns(office.mini)
     office.offset_ms += 1_000
     office.ask("Pass it on.")
-    [briefing] = take_turns(office.mini, lambda turn: turn.send("kay", "Refund A."))
+    [briefing] = take_turns(office.mini, lambda turn: turn.send("mini", "Refund A."))
     assert briefing.causes[0].may_be_begun
-    office.laptop("tick")
-    with office.laptop.open("kay") as laptop:
-        [note] = [each for each in laptop.home.messages.list_unread_since(0) if each.kind == "note"]
-    assert b'"is_in_doubt":true' in note.data
+    office.mini("tick")
+    [note] = office.mini("inbox", "--json").json
+    with office.mini.open("mini") as mini:
+        assert b'"is_in_doubt":true' in homes.get_message(mini, note["id"]).data
 
 
 @pytest.mark.parametrize(("sender", "term"), [("laptop", 1), ("server", 0)])
 def test_report_of_another_machine_or_term_changes_nothing(prepared, sender, term):
-    """STANDBY-6, FORMAT-360."""
+    """STANDBY-6, FORMAT-365."""
     office, machine = prepared, getattr(prepared, sender)
     office.ask("Hello.")
     take_over(office)
@@ -161,9 +163,10 @@ def test_report_of_another_machine_or_term_changes_nothing(prepared, sender, ter
         send_update(peer, "books@lab", Stopped(term=term, has_worked=False))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("peer.agents.standby.review.step_down", lambda *_: False)
+        receive = Mock(wraps=receive_report)
+        patch.setattr("peer.agents.connections.rivals.receive_report", receive)
         office.pass_ticks(2)
-    with office.mini.open("books") as agent:
-        assert agent.home.db.read_int("SELECT count(*) FROM item WHERE kind = 'stopped'") == 1
+    assert receive.call_count == 1
     assert refund_order(office, "A") == []
 
 
@@ -222,7 +225,7 @@ def test_denial_keeps_calls_held_until_the_old_host_is_revoked(prepared):
     mini("approve", question["id"], "--deny")
     assert refund_order(office, "B") == []
     assert office.list_approvals(mini, "rival") == []
-    laptop("member", "revoke", "server", "--yes")
+    laptop("member", "revoke", "server")
     office.pass_ticks(2, laptop, mini)
     assert refund_order(office, "C") == ["C"]
 
@@ -248,9 +251,11 @@ def test_takeover_that_never_ran_is_reported_too(prepared):
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("peer.agents.standby.review.restore_agent", sign_only)
         office.pass_ticks(3, laptop, office.mini)
-    office.pass_ticks(12, laptop, server)
+    office.pass_ticks(20, laptop, server)
     for approval in office.list_approvals(server, "takeover"):
         server("approve", approval["id"])
+    office.pass_ticks(1, laptop, server)
+    assert office.find_host(server) == "server", server("status").stdout
     assert refund_order(office, "A", server) == []
     assert "mini may have made" in list_calls(office, server)["A"][1]
     office.pass_ticks(2)

@@ -7,9 +7,8 @@ import time
 import pytest
 
 from peer.agents.connections.mailbox.polling import check_mail
-from peer.agents.routines.store import RoutineStore
-from tests.support.agents.mail_desk import get_mail_id
-from tests.support.mail_agent import ROUTINE, define_mailbox
+from peer.agents.routines.checks import list_due_checks
+from tests.support.mail_agent import define_mailbox, make_poll_due
 from tests.support.mail_servers import PASSWORD, MailServers
 from tests.support.moves import take_turns
 from tests.support.partitions import cut_off
@@ -40,7 +39,6 @@ def deliver(office, servers, order, ahead_s=0):
 
 
 def refund_sender(turn):
-    assert get_mail_id(turn)
     [mail] = [message.mail for message in turn.messages]
     turn.call("shop", "POST", "/refunds", data={"order": mail.sender[0]})
     return "NO_REPLY"
@@ -48,7 +46,9 @@ def refund_sender(turn):
 
 def serve_mail(office, machine):
     with machine.open("books") as agent:
-        check_mail(agent, agent.home[RoutineStore].find(ROUTINE))
+        make_poll_due(agent)
+        for routine in list_due_checks(agent):
+            check_mail(agent, routine)
     take_turns(machine, refund_sender)
     return sorted(list_made(office))
 
