@@ -109,6 +109,7 @@ FULL_RUN_PATHS = (
     "tests/simulation/test_cases.py",
     "tests/simulation/test_gossip_",
     "tests/simulation/test_regressions.py",
+    "tests/simulation/test_standby_variants.py",
     "tests/simulation/test_three_clusters.py",
 )
 SAMPLERS = {"sample_cases", "scaled_examples"}  # From `tests.support.strategies`.

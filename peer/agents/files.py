@@ -113,7 +113,8 @@ def _locate_inputs(peer: LocalPeer) -> str | None:
     turn = find_calling_turn(peer)
     if turn is None:
         return None
-    if peer.folder is None:  # Of the simulated turns, only that of an engine has a directory.
+    # Of the simulated turns, only that of an engine has a directory.
+    if peer.folder is None or peer.identity.is_simulated:
         path = get_turn_path()
         return os.path.join(os.path.dirname(path), INPUTS_FOLDER) if path else None
     return os.path.join(get_turn_folder(peer.folder, turn.id), INPUTS_FOLDER)

@@ -31,7 +31,8 @@ def _sync_tasks(tick: Tick) -> None:
     """Record task capacity for the heartbeat, requeue abandoned tasks and assign ready ones."""
     peer, authorization, report = tick.peer, tick.authorization, tick.report
     member = authorization.member
-    in_squad = member is not None and bool(member.squads)
+    is_real = not peer.identity.is_simulated  # A simulation must not offer this machine's engines.
+    in_squad = is_real and member is not None and bool(member.squads)
     has_offer = peer.settings[WORK].worker != "auto"
     has_fault = peer.home.problems.list_open("machine_fault")
     if in_squad or has_offer or has_fault or has_any_task(peer.home.db):
@@ -59,7 +60,7 @@ def _sync_tasks(tick: Tick) -> None:
 
                 report.problems += settle_lessons(peer)
         announcements.record_announcements(peer)
-    elif peer.folder is not None:
+    elif is_real and peer.folder is not None:
         _advertise_engines(peer, may_act=authorization.may_act)
 
 

@@ -187,7 +187,8 @@ class KnowledgeHooks:
 
 def open_semantic_search(peer: LocalPeer) -> SemanticSearch | None:
     """Return the search by meaning for explicit queries, or None if no extension has one."""
-    if peer.folder is None:  # A simulated peer must not depend on the models of this machine.
+    # A simulated peer must not depend on the models of this machine.
+    if peer.folder is None or peer.identity.is_simulated:
         return None
     searches = (
         hooks.open_semantic_search(peer.home, peer.folder, peer.identity)

@@ -6,5 +6,6 @@ configuration and its directory, and `run` decides which peer acts next, with th
 `rng`. `recorder` observes the peers, and
 `results` and `report` are the output. With a budget, `engines` checks and pays for the real models,
 and `engine_turn` runs each of their turns. `stand_ins` and `mailboxes` replace the services.
+`machines` gives an agent a host and a standby, and `shares` lets one be cut off from the folder.
 `expectation_rules` validates the expectations, and `expectations` checks them against `work`.
 """

@@ -148,6 +148,10 @@ class DefinitionReader:
         advice = ""
         if not (config.command or config.function):
             if self._engines is not None:
+                with locate_errors(*entry, "standbys"):
+                    if name in team.standbys:
+                        problem = f"{name}'s real engine cannot run with a standby"
+                        raise UsageError(problem, "rehearse it without a budget")
                 with locate_errors(*entry, "directory"):
                     copy_workspace(Path(directory), trial)
                 config, omissions = self._engines.check_agent(entry, name, config, stand_ins)

@@ -28,10 +28,8 @@ _MIN_FILE_BYTES = 4_096  # A smaller file counts as this much, which also limits
 _SKIPPED_NAMES = (".?*", "__pycache__", "node_modules", "venv", f"*{REPORT_INFIX}*")
 
 
-def install_function(
-    function: str | TurnFunction, directory: Path, source: str = ""
-) -> TurnFunction:
-    """Create an agent's directory, and return a function that takes a turn in it.
+def install_function(function: str | TurnFunction, directory: Path, source: str = "") -> None:
+    """Create an agent's directory.
 
     Args:
         function: A function, or `FILE:FUNCTION`.
@@ -46,6 +44,10 @@ def install_function(
         _copy_directory(Path(source), directory)
     elif isinstance(function, str):
         _copy_directory(Path(function.rpartition(":")[0]).absolute().parent, directory)
+
+
+def bind_function(function: str | TurnFunction, directory: Path, source: str = "") -> TurnFunction:
+    """Return a function that takes a turn in a directory; see `install_function`."""
 
     def take_turn(turn: Turn[Any]) -> str | None:
         # A restricted turn already runs in a directory of its own.

@@ -26,6 +26,7 @@ from soma_protocol.governance.documents import is_below
 
 BRIDGE_PREFIX = "bridge-"
 MAX_AGENTS = 100_000
+MAX_STANDBYS = 10  # Each adds three peers that tick every five minutes.
 _LEAVES_PREFIX = "*."
 _MAX_LISTED_CLUSTERS = 8
 
@@ -39,6 +40,7 @@ class Layout:
         groups: A copy of each group for each of its clusters, after the table and the index of its
             entry in the scenario. A team's agent is a group that has only a name.
         omissions: The sentences about subdirectories of teams that are not agents.
+        machines: The names of the host and the standby of each agent that has one, by its address.
     """
 
     def __init__(self) -> None:
@@ -46,6 +48,7 @@ class Layout:
         self.links: dict[frozenset[str], tuple[str, str]] = {}
         self.groups: list[tuple[tuple[str, int], AgentGroup]] = []
         self.omissions: list[str] = []
+        self.machines: dict[str, tuple[str, str]] = {}
         self._regions: set[str] = set()
         self._member_counts: Counter[str] = Counter()
         self._addresses: set[str] = set()
@@ -87,6 +90,16 @@ class Layout:
                 self._placements[target].add(group.cluster)
                 self._agents[target].append((placed, address))
                 self._agents[f"{target}@{cluster}"].append((placed, address))
+
+    def add_machines(self, address: str) -> None:
+        """Give an agent a host and a standby, or raise `UsageError`. Add all groups first."""
+        number, cluster = len(self.machines) + 1, address.partition("@")[2]
+        require(number <= MAX_STANDBYS, f"the limit is {MAX_STANDBYS} standbys", "use fewer")
+        self.reserve_members(cluster, 2)
+        self.machines[address] = (f"host-{number}", f"standby-{number}")
+        for name in self.machines[address]:
+            is_free = f"{name}@{cluster}" not in self._addresses
+            require(is_free, f"its machine is named {name}, like an agent", "rename that agent")
 
     def reserve_members(self, cluster: str, count: int) -> None:
         """Count further members of a cluster, and raise `UsageError` if they do not fit."""
@@ -166,6 +179,10 @@ def build_layout(scenario: Scenario) -> Layout:
                 layout.add_group(group, ("agents", index), cluster)
     for index, team in enumerate(scenario.teams):
         _add_team(layout, index, team)
+    for entry, group in layout.groups:
+        if group.standby:
+            with locate_errors(*entry, "standbys" if entry[0] == "teams" else "standby"):
+                layout.add_machines(f"{group.name}@{group.cluster}")
     for index, message in enumerate(scenario.messages):
         check_arrival(scenario, layout, ("messages", index), message)
     for index, fault in enumerate(scenario.faults):
@@ -201,10 +218,14 @@ def _add_team(layout: Layout, index: int, team: Team) -> None:
         for cluster in clusters:
             layout.reserve_members(cluster, len(members))
             for name in members:
-                layout.add_group(AgentGroup(name, ""), ("teams", index), cluster)
+                group = AgentGroup(name, "", standby=name in team.standbys)
+                layout.add_group(group, ("teams", index), cluster)
+    fix = f"use {' or '.join(members)}"
     for name in team.functions:
         with locate_errors("teams", index, "functions", name):
-            require(name in members, "the team has no such agent", f"use {' or '.join(members)}")
+            require(name in members, "the team has no such agent", fix)
+    for name in team.standbys:
+        require(name in members, f"the team has no agent {name!r}", fix, "teams", index, "standbys")
 
 
 def _check_agent_name(name: str) -> None:
@@ -231,7 +252,13 @@ def check_arrival(
 def _check_target(layout: Layout, index: int, fault: Fault) -> None:
     if fault.agent:
         with locate_errors("faults", index, "agent"):
-            layout.find_agents(fault.agent)
+            agents = layout.find_agents(fault.agent)
+        for group, address in agents:
+            problem, fix = f"{address} has no standby", "give it one, or remove `cut_off`"
+            require(group.standby or not fault.cut_off, problem, fix, "faults", index, "cut_off")
+            is_early = group.standby and parse_time_ms(fault.at) < parse_time_ms(group.joins)
+            problem = f"{address} joins only at {group.joins}"
+            require(not is_early, problem, "set a later `at`", "faults", index, "at")
     elif fault.link:
         with locate_errors("faults", index, "link"):
             is_linked = frozenset(fault.link) in layout.links

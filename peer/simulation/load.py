@@ -31,6 +31,7 @@ class LoadMeter:
     def __init__(self, levels: Mapping[str, int]) -> None:
         self._levels = levels
         self._usages: dict[Node, _Usage] = defaultdict(_Usage)
+        self._first_nodes: dict[str, Node] = {}  # An agent has another node after a takeover.
         self._histories: dict[int, dict[str, list[SimulatedLoad]]] = defaultdict(dict)
 
     @contextmanager
@@ -40,7 +41,7 @@ class LoadMeter:
         yield
         cpu_s = read_cpu_time_s() - started_s
         for node in filter(None, nodes):
-            usage = self._usages[node]
+            usage = self._usages[self._first_nodes.setdefault(node.peer.address, node)]
             db = node.peer.home.db
             usage.ticks += 1
             usage.cpu_s += cpu_s

@@ -9,11 +9,12 @@ from pathlib import Path
 
 from peer.agents.definition.config import AgentConfig, save_agent_config
 from peer.agents.turn import TurnFunction
+from peer.home.clock import Clock
 from peer.home.config.settings import build_settings
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
 from peer.home.storage.database import MAX_CACHED_STATEMENTS, Database
-from peer.home.storage.paths import Identity
+from peer.home.storage.paths import SIMULATED_SHARE, Identity
 from peer.membership.join import register_peer
 from peer.membership.stewards.admission import (
     apply_card,
@@ -24,21 +25,27 @@ from peer.membership.stewards.charter_toml import CharterDraft
 from peer.membership.stewards.charters import sign_draft
 from peer.membership.stewards.create_network import build_first_root, initialize_share
 from peer.membership.stewards.signing import SigningSession, get_roster_and_draft
+from peer.membership.stewards.spare_keys import add_spare_key
 from peer.simulation.rng import SeededRng
-from peer.simulation.scenario import START_MS, Cluster
-from soma_protocol.governance.documents import Goal
+from peer.simulation.scenario import OWNER, START_MS, Cluster
+from peer.simulation.shares import ClusterShare
+from soma_protocol import limits
+from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX, Goal
 from soma_protocol.governance.verify import StewardDocument, sign_document, verify_first_root
+from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, normalize_fingerprint, root_fingerprint
-from soma_registry.memory import MemoryShare
+from soma_registry import layout
 
+MACHINE_ROLE = SQUAD_ROLE_PREFIX + OWNER  # Of the owner's machines, if there are several.
 MAX_OPEN_HOMES = 128  # Each takes at least 3 MB, and at most one file descriptor.
 # A simulated home has one user, and need not survive a crash.
 _FILE_PRAGMAS = ("locking_mode = EXCLUSIVE", "journal_mode = MEMORY", "synchronous = OFF")
 _STEWARD = "kay"
 _UPTIME_MS = 600_000  # At the start of a run.
 # A run must depend neither on this machine's time zone nor on its embedding model.
-_SETTINGS = build_settings({"schedule.zone": "UTC", "memory.inject": "words", "memory.learn": "no"})
+SETTINGS = {"schedule.zone": "UTC", "memory.inject": "words", "memory.learn": "no"}
+_SETTINGS = build_settings(SETTINGS)
 
 
 class SimulatedClock:
@@ -58,17 +65,6 @@ class SimulatedClock:
     def boot_id(self) -> str:
         """Return a constant, because a simulated machine never restarts."""
         return "boot-1"
-
-
-class _ReportingShare(MemoryShare):
-    """A shared folder that passes the path of each written file to `on_write`."""
-
-    on_write: Callable[[str], None] | None = None
-
-    def write(self, path: str, data: bytes) -> None:
-        super().write(path, data)
-        if self.on_write is not None:
-            self.on_write(path)
 
 
 class _SimulatedDatabase(Database):
@@ -110,13 +106,14 @@ class _MemoryArchive:
 
 @dataclass(eq=False)
 class Node:
-    """A simulated peer: an owner, an agent, or one of the two identities of a bridge.
+    """A simulated peer: an owner, a further machine, an agent, or one identity of a bridge.
 
     Attributes:
         roles: Its roles in the roster.
         function: An agent's function.
         partner: The other identity of a bridge.
         due_ms: The simulated time of its next tick, or None if none is scheduled.
+        machine: For an agent with a standby and for its two machines, the machine's address.
     """
 
     peer: LocalPeer
@@ -124,13 +121,23 @@ class Node:
     function: TurnFunction | None = None
     partner: Node | None = None
     due_ms: int | None = None
+    machine: str = ""
 
     @property
     def kind(self) -> str:
-        """`agent`, `bridge` or `owner`."""
+        """`agent`, `machine`, `bridge` or `owner`."""
         if self.function is not None:
             return "agent"
+        if self.machine:
+            return "machine"
         return "bridge" if self.partner else "owner"
+
+
+def store_agent(home: Home, config: AgentConfig, clock: Clock) -> None:
+    """Make a new peer an agent."""
+    with home.transaction():
+        save_agent_config(home, config)
+        home.state.put(state_keys.AGENT_ADDED_AT, clock.wall_ms())
 
 
 class HomePool:
@@ -177,9 +184,9 @@ class SimulatedCluster:
     def __init__(self, cluster: Cluster, clock: SimulatedClock, seed: int) -> None:
         self.name = cluster.name
         self.nodes: dict[str, Node] = {}
-        self._clock = clock
+        self.clock = clock
         self._rng = SeededRng(seed, "cluster", cluster.name)
-        self.share = _ReportingShare()
+        self.share = ClusterShare()
         self._signing = self._create_network()
         if cluster.goals or cluster.values:
             goals = tuple(Goal(id=key, text=text) for key, text in cluster.goals.items())
@@ -189,20 +196,20 @@ class SimulatedCluster:
         """Write the first documents to the shared folder, and return the steward's session."""
         entropy = SeededRng(self._rng.randrange(2**53), "steward")
         signer = Signer(entropy.random_bytes(32))
-        now_ms = self._clock.wall_ms()
+        now_ms = self.clock.wall_ms()
         root = sign_document(build_first_root(_STEWARD, signer, now_ms), "", signer)
         archive = _MemoryArchive()
         initialize_share(self.share, archive, self.name, root, signer, now_ms)
         network = verify_first_root(root).hash
         identity = Identity(
-            name=_STEWARD, cluster=self.name, network=network, share="memory", key=signer.key
+            name=_STEWARD, cluster=self.name, network=network, share=SIMULATED_SHARE, key=signer.key
         )
         return SigningSession(
             home="",
             identity=identity,
             archive=archive,
             share=self.share,
-            clock=self._clock,
+            clock=self.clock,
             unlock=lambda: signer,
             entropy=entropy,
         )
@@ -212,6 +219,14 @@ class SimulatedCluster:
         """The fingerprint of the network's root."""
         return root_fingerprint(self._signing.identity.network)
 
+    def create_entropy(self, name: str) -> SeededRng:
+        """Return the source of a new peer's keys and ids."""
+        return self._rng.fork("peer", name)
+
+    def build_identity(self, name: str, key: str) -> Identity:
+        """Return the identity of a new peer."""
+        return replace(self._signing.identity, name=name, key=key)
+
     def add_node(
         self, name: str, *roles: str, config: AgentConfig | None = None, db: Database | None = None
     ) -> Node:
@@ -219,20 +234,16 @@ class SimulatedCluster:
 
         A `db` takes the place of its database in memory. The caller must close that.
         """
-        entropy = self._rng.fork("peer", name)
+        entropy = self.create_entropy(name)
         signer = Signer(entropy.random_bytes(32))
-        network = self._signing.identity.network
-        identity = Identity(
-            name=name, cluster=self.name, network=network, share="memory", key=signer.key
-        )
+        identity = self.build_identity(name, signer.key)
         home = Home(db or _SimulatedDatabase())
         with home.transaction():
             home.state.begin_epoch(entropy.random_bytes)
-            if config is not None:
-                save_agent_config(home, config)
-                home.state.put(state_keys.AGENT_ADDED_AT, self._clock.wall_ms())
-        register_peer(identity, home, self.share, signer, self._clock)
-        peer = LocalPeer(identity, home, self.share, signer, self._clock, entropy)
+        if config is not None:
+            store_agent(home, config, self.clock)
+        register_peer(identity, home, self.share, signer, self.clock)
+        peer = LocalPeer(identity, home, self.share, signer, self.clock, entropy)
         peer.settings = _SETTINGS
         self.nodes[name] = Node(peer, roles)
         return self.nodes[name]
@@ -245,6 +256,17 @@ class SimulatedCluster:
         members = [*draft.members]
         for node in nodes:
             card = fetch_applicant_card(self._signing, node.peer.name)
-            members.append(replace(apply_card(None, card, None), roles=node.roles))
+            member = apply_card(None, card, None)
+            members.append(replace(member, roles=node.roles))
         members.sort(key=lambda member: member.name)
         sign_next_roster(self._signing, current, draft, members=tuple(members))
+
+    def admit_spare(self, agent: str, standby: str) -> None:
+        """Sign a roster that lists the spare key which a machine has made for an agent."""
+        current, draft = get_roster_and_draft(self._signing, self._signing.load_catalog())
+        member = draft.get_member(agent)
+        data = self.share.read(layout.spare_card_path(standby, agent), limits.document_bytes_max)
+        card = verify_card(data, draft.network, agent, self.name)
+        member = add_spare_key(draft, member, card, draft.get_member(standby))
+        members = tuple(member if each.name == agent else each for each in draft.members)
+        sign_next_roster(self._signing, current, draft, members=members)

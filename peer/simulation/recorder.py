@@ -33,16 +33,19 @@ class Recorder:
 
         They include the answers that a peer finds for its own question, which are never sent.
         """
+        # An agent that has changed its machine has a new database, with its earlier items.
+        cursor = peer.home.state.epoch if peer.folder else peer.address
         rows = peer.home.db.read(
             "SELECT id, kind, audience, auto, data FROM item NOT INDEXED"
             " WHERE row_id > ? AND author = ? ORDER BY row_id",
-            self._item_cursors[peer.address],
+            self._item_cursors[cursor],
             peer.address,
         )
-        self._item_cursors[peer.address] = get_last_item_row_id(peer.home.db)
+        self._item_cursors[cursor] = get_last_item_row_id(peer.home.db)
         for item_id, kind, audience, auto, data in rows:
             is_offer = kind == "insight" and auto
-            if is_offer or kind not in ("insight", *_MESSAGE_KINDS):
+            is_known = item_id in self.messages or item_id in self.insights
+            if is_offer or is_known or kind not in ("insight", *_MESSAGE_KINDS):
                 continue
             fields = canonical.decode(data)
             text = fields.get("body", {}).get("text", "")

@@ -19,6 +19,7 @@ from peer.home.text import format_count, format_known_cost
 from peer.simulation.results import (
     AuthorScore,
     SimulatedLoad,
+    SimulatedTakeover,
     SimulatedTurn,
     SimulationResult,
     SimulationSeries,
@@ -28,6 +29,7 @@ from soma_protocol.errors import UsageError
 MAX_ROWS = 200  # Per table. The JSON file has all rows.
 MAX_LINES = 60  # In the plot of reputations.
 MAX_SCORES = 5  # The authors that the summary names.
+MAX_TAKEOVERS = 5  # In the text output.
 _MAX_NAMED_AGENTS = 3
 _COLUMNS = 48
 _COLOURS = 6  # The template has this many.
@@ -110,6 +112,10 @@ def summarize(result: SimulationResult) -> dict[str, str]:
         figures["insights"] = _describe_insights(result)
     if result.scores:
         figures["scores"] = "\n".join(_describe_scores(result))
+    if unused := sorted({*result.standbys} - {takeover.agent for takeover in result.takeovers}):
+        figures["standbys"] = (
+            f"unused for {', '.join(unused)}; a takeover needs a dead host and due work"
+        )
     if result.omissions:
         omitted = format_count(len(result.omissions), "part")
         figures["left out"] = f"{omitted} of the real setup; see the warnings"
@@ -164,6 +170,28 @@ def describe_costs(
         yield "stopped", f"at {format_time(result.stopped_at_s)}, before the end"
 
 
+def describe_takeovers(result: SimulationResult) -> Iterator[tuple[str, str]]:
+    """Yield a label and a text with several lines for each of the first takeovers."""
+    for takeover in result.takeovers[:MAX_TAKEOVERS]:
+        event = f"{takeover.agent} at {format_time(takeover.time_s)}, by {takeover.new_host}"
+        yield "takeover", "\n".join([event, *explain_takeover(takeover)])
+    if remainder := len(result.takeovers[MAX_TAKEOVERS:]):
+        yield "takeover", f"the report has {remainder} more"
+
+
+def explain_takeover(takeover: SimulatedTakeover) -> Iterator[str]:
+    """Yield a line for a takeover's cause, its approval, its held calls and the step down."""
+    yield f"{takeover.old_host} was declared dead at {format_time(takeover.declared_dead_s)}"
+    yield f"{'approved' if takeover.is_asked else 'unasked'}: {takeover.reason}"
+    if outcomes := Counter(call.outcome for call in takeover.held_calls):
+        counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.items())
+        yield f"{format_count(outcomes.total(), 'call')} waited for the owner: {counts}"
+    if takeover.stepped_down_s is None:
+        yield f"{takeover.old_host} has not stepped down"
+    else:
+        yield f"{takeover.old_host} stepped down at {format_time(takeover.stepped_down_s)}"
+
+
 def describe_levels(result: SimulationResult) -> dict[str, str]:
     """Return the mean load of a member at each level by label, or nothing without a hierarchy."""
     return {
@@ -195,6 +223,7 @@ def write_report(
 
     environment = Environment(autoescape=True, undefined=StrictUndefined, trim_blocks=True)
     environment.filters["time"] = format_time
+    environment.filters["explain"] = explain_takeover
     source = files("peer.simulation").joinpath("report.html").read_text(encoding="utf-8")
     failures: dict[str, list[SimulatedTurn]] = defaultdict(list)
     for turn in result.failed_turns:

@@ -21,6 +21,7 @@ class SimulatedTurn:
         summary: The summary, or else the function's return value.
         error: The reason for a failure, in one line.
         traceback: The traceback, if the function raised an exception.
+        machine: Its machine if the agent has a standby, or else "".
     """
 
     agent: str
@@ -30,6 +31,7 @@ class SimulatedTurn:
     summary: str
     error: str
     traceback: str
+    machine: str = ""
 
 
 @dataclass(frozen=True)
@@ -58,6 +60,7 @@ class SimulatedCall:
 
     Attributes:
         outcome: `done`, `held`, `denied`, `withdrawn`, `unknown`, or `refused` by the service.
+        machine: As in `SimulatedTurn`.
     """
 
     agent: str
@@ -67,6 +70,30 @@ class SimulatedCall:
     path: str
     data: str
     outcome: str
+    machine: str = ""
+
+
+@dataclass(frozen=True)
+class SimulatedTakeover:
+    """The takeover of an agent by its standby.
+
+    Attributes:
+        declared_dead_s: When the standby declared the old host dead.
+        is_asked: Whether the owner had to approve it.
+        reason: Why that was needed, or was not.
+        stepped_down_s: When the old host became the standby, or None.
+        held_calls: The calls that waited for the owner although a rule names them.
+    """
+
+    agent: str
+    time_s: int
+    old_host: str
+    new_host: str
+    declared_dead_s: int
+    is_asked: bool
+    reason: str
+    stepped_down_s: int | None = None
+    held_calls: Sequence[SimulatedCall] = ()
 
 
 @dataclass(frozen=True)
@@ -155,7 +182,7 @@ class SimulatedLevel:
         clusters: Their names.
         load: The final load of their members.
         history: Samples throughout the run, for `all` members and for each kind that the level has:
-            `agent`, `bridge` and `owner`.
+            `agent`, `bridge`, `machine` and `owner`.
     """
 
     level: int
@@ -227,6 +254,7 @@ class SimulationResult:
         stop_reason: Which of those it was, with the fix, or "".
         calls: The calls to connections, including the mails that the agents have written.
         expectations: The result of each of the scenario's expectations.
+        standbys: The agents that have a standby.
     """
 
     seed: int
@@ -245,6 +273,8 @@ class SimulationResult:
     stop_reason: str = ""
     calls: Sequence[SimulatedCall] = ()
     expectations: Sequence[ExpectationResult] = ()
+    standbys: Sequence[str] = ()
+    takeovers: Sequence[SimulatedTakeover] = ()
 
     @property
     def cost_usd(self) -> float:

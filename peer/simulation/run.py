@@ -4,6 +4,7 @@ Time jumps from one event to the next, and a turn takes no time. A peer ticks wh
 its inbox, when a turn or a deadline is due, when its cluster has published an item that concerns
 it, and otherwise once per heartbeat interval. It reads the other publications, such as insights,
 at its next tick, which always precedes its next turn. A bridge ticks after every publication.
+The machines of an agent with a standby, and their owner's, tick as often as real ones.
 
 The seed determines the keys, the order of simultaneous ticks and the `random` module of each turn.
 """
@@ -37,6 +38,7 @@ from peer.home.storage import state_keys
 from peer.knowledge.gossip.selection import AWAITING_REPORT
 from peer.knowledge.questions.history import is_assigned_here
 from peer.knowledge.storage.gossip import GossipStore
+from peer.platform.programs import find_program
 from peer.platform.temporary import SANDBOX_ROOT, open_temporary_directory
 from peer.service.tick.phases import run_tick
 from peer.service.tick.question_schedule import get_follow_up_ms
@@ -44,6 +46,7 @@ from peer.simulation.definitions import DefinitionReader, SimulatedDefinition
 from peer.simulation.engines import EngineAccess, EngineRunner
 from peer.simulation.expectations import ExpectationChecker
 from peer.simulation.functions import (
+    bind_function,
     copy_workspace,
     format_traceback,
     hide_folder,
@@ -51,8 +54,9 @@ from peer.simulation.functions import (
 )
 from peer.simulation.layout import Layout, build_layout, name_bridge
 from peer.simulation.load import LoadMeter
+from peer.simulation.machines import MACHINE_INTERVAL_MS, SimulatedMachine, StandbyPair
 from peer.simulation.mailboxes import Delivery, plan_deliveries
-from peer.simulation.network import HomePool, Node, SimulatedClock, SimulatedCluster
+from peer.simulation.network import MACHINE_ROLE, HomePool, Node, SimulatedClock, SimulatedCluster
 from peer.simulation.outlets import approve_outlets
 from peer.simulation.recorder import Recorder
 from peer.simulation.results import SimulatedFault, SimulatedTurn, SimulationResult
@@ -68,12 +72,12 @@ from peer.simulation.scenario import (
 )
 from peer.simulation.scenario_file import locate_errors, open_scenario
 from peer.simulation.stand_ins import SimulatedServices
-from peer.simulation.work import WorkRecorder
+from peer.simulation.work import Place, WorkRecorder
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits, records
 from soma_protocol.cache import enable_cache
-from soma_protocol.errors import ShareError
-from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, LINK_ROLE_PREFIX
+from soma_protocol.errors import ShareError, UsageError
+from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, LINK_ROLE_PREFIX, OWNER_ROLE
 from soma_protocol.page import ALL
 
 DELIVERY_MS = 1_000  # From a write to the tick that it causes.
@@ -103,6 +107,8 @@ def run_scenario(
     parent = SANDBOX_ROOT if access else None
     with _isolate_process(seed, parent) as folder, open_scenario(scenario) as opened:
         layout = build_layout(opened)
+        if layout.machines and not find_program("git"):
+            raise UsageError("a standby needs git to copy its agent's files", "install git")
         agent_count = sum(len(group.list_names()) for _, group in layout.groups)
         with (
             speed_up_peers(min(agent_count, limits.members_max)),  # Clusters tick one by one.
@@ -177,32 +183,14 @@ class _Simulation:
         self._turns: list[SimulatedTurn] = []
         self._services: dict[str, SimulatedServices] = {}  # By the address of their agent.
         self._engines: EngineRunner | None = None
+        self._pairs: dict[str, StandbyPair] = {}  # By the address of their agent.
+        self._machines: dict[str, tuple[StandbyPair, SimulatedMachine]] = {}  # By address.
+        self._cuts: Counter[str] = Counter()  # Active faults with `cut_off`, by machine.
 
     def set_up(self, access: EngineAccess | None) -> None:
         """Create the clusters and links, schedule the events, and announce what may be spent."""
         scenario = self._scenario
-        clock = SimulatedClock(lambda: self._now_ms)
-        for name, index in self._layout.clusters.items():
-            entry = scenario.clusters[index].model_copy(update={"name": name})
-            with locate_errors("clusters", index):
-                cluster = self._clusters[entry.name] = SimulatedCluster(entry, clock, self._seed)
-            cluster.share.on_write = partial(self._notice_write, cluster)
-            owner = cluster.add_node(OWNER)
-            owner.peer.load_simulated_agent = partial(self._load_agent, cluster)
-            self._homes.load(owner)
-        for first, second in self._layout.links.values():
-            near, far = (
-                self._clusters[local].add_node(name_bridge(remote), LINK_ROLE_PREFIX + remote)
-                for local, remote in ((first, second), (second, first))
-            )
-            near.partner, far.partner = far, near
-            near.peer.linked[second], far.peer.linked[first] = far.peer, near.peer
-            self._homes.load(near)
-        for cluster in self._clusters.values():
-            nodes = [*cluster.nodes.values()]
-            linked = [name for node in nodes for name in node.peer.linked]
-            cluster.admit(nodes, {name: self._clusters[name].root for name in linked})
-            self._start(nodes)
+        self._create_clusters()
         host = next(iter(self._clusters.values())).nodes[OWNER]
         self._homes.load(host)
         if access is not None:
@@ -219,9 +207,10 @@ class _Simulation:
         reader.check_stand_ins()
         self._omissions += reader.omissions
         for fault in scenario.faults:
-            self._schedule(parse_time_ms(fault.at), partial(self._apply_fault, fault, 1))
+            apply = partial(self._apply_fault, fault, [])
+            self._schedule(parse_time_ms(fault.at), partial(apply, 1))
             if fault.until:
-                self._schedule(parse_time_ms(fault.until), partial(self._apply_fault, fault, -1))
+                self._schedule(parse_time_ms(fault.until), partial(apply, -1))
         for message in scenario.messages:
             self._schedule(parse_time_ms(message.at), partial(self._send, message))
         self._set_up_checks(configs)
@@ -229,6 +218,33 @@ class _Simulation:
             self._schedule(self._end_ms * number // SAMPLES, self._sample)
         if self._engines:
             self._engines.announce()
+
+    def _create_clusters(self) -> None:
+        """Create each cluster with its owner and its bridges."""
+        clock = SimulatedClock(lambda: self._now_ms)
+        for name, index in self._layout.clusters.items():
+            entry = self._scenario.clusters[index].model_copy(update={"name": name})
+            with locate_errors("clusters", index):
+                cluster = self._clusters[entry.name] = SimulatedCluster(entry, clock, self._seed)
+            cluster.share.on_write = partial(self._notice_write, cluster)
+            owner = cluster.add_node(OWNER)
+            if any(address.endswith(f"@{name}") for address in self._layout.machines):
+                owner.roles = (OWNER_ROLE, MACHINE_ROLE)
+            owner.peer.load_simulated_agent = partial(self._load_agent, cluster)
+            self._homes.load(owner)
+        for first, second in self._layout.links.values():
+            near, far = (
+                self._clusters[local].add_node(name_bridge(remote), LINK_ROLE_PREFIX + remote)
+                for local, remote in ((first, second), (second, first))
+            )
+            near.partner, far.partner = far, near
+            near.peer.linked[second], far.peer.linked[first] = far.peer, near.peer
+            self._homes.load(near)
+        for cluster in self._clusters.values():
+            nodes = [*cluster.nodes.values()]
+            linked = [name for node in nodes for name in node.peer.linked]
+            cluster.admit(nodes, {name: self._clusters[name].root for name in linked})
+            self._start(nodes)
 
     def _set_up_checks(self, configs: dict[str, AgentConfig]) -> None:
         """Schedule the mails and prepare the expectations, given the configurations by address."""
@@ -253,6 +269,10 @@ class _Simulation:
         on_progress(self._now_ms / self._end_ms, len(self._turns))
         faults = sorted(
             {fault for services in self._services.values() for fault in services.faults}
+        )
+        held_calls = [each.entry for each in self._work.calls.values() if each.is_held_by_takeover]
+        takeovers = (
+            each for pair in self._pairs.values() for each in pair.list_takeovers(held_calls)
         )
         return SimulationResult(
             seed=self._seed,
@@ -283,6 +303,8 @@ class _Simulation:
             stop_reason=hide_folder(stop_reason, self._folder),
             calls=[recorded.entry for recorded in self._work.calls.values()],
             expectations=self._checker.check_all(self._folder, faults),
+            standbys=[*self._layout.machines],
+            takeovers=sorted(takeovers, key=lambda takeover: takeover.time_s),
         )
 
     def announce_interruption(self) -> None:
@@ -293,6 +315,8 @@ class _Simulation:
     def close(self) -> None:
         """Free the homes of all peers."""
         self._homes.close()
+        for _, machine in self._machines.values():
+            machine.close()
         if self._engines:
             self._engines.close()
 
@@ -307,7 +331,7 @@ class _Simulation:
         """Run the first tick of new members, so that their teammates can know of them."""
         for node in nodes:
             self._homes.load(node)
-            node.peer.next_tick_ms = self._heartbeat_ms
+            node.peer.next_tick_ms = self._get_interval_ms(node)
             with self._meter.measure_tick(node):
                 run_tick(node.peer, tick_linked=None)
             self._wake(node, 0 if node.peer.linked else None)
@@ -324,19 +348,41 @@ class _Simulation:
                 function = cast(TurnFunction, definition.function)
                 db = self._engines.create_database(directory.name)
             else:
-                function = install_function(definition.function, directory, source)
+                install_function(definition.function, directory, source)
+                function = bind_function(definition.function, directory, source)
             if group.checklist:
                 (directory / CHECKLIST_FILE).write_text(group.checklist, encoding="utf-8")
             config = records.replace(definition.config, directory=str(directory))
             config = records.replace(config, confirmed_runner=config.runner)
-            nodes.append(cluster.add_node(name, AGENT_ROLE_PREFIX + OWNER, config=config, db=db))
-            nodes[-1].function = function
+            if group.standby:
+                bind = partial(bind_function, definition.function, source=source)
+                nodes.append(self._add_machines(cluster, name, bind).add_agent(config))
+            else:
+                role = AGENT_ROLE_PREFIX + OWNER
+                nodes.append(cluster.add_node(name, role, config=config, db=db))
+                nodes[-1].function = function
             if config.connections:
                 self._services[nodes[-1].peer.address] = definition.services.bind(nodes[-1].peer)
             self._homes.load(nodes[-1])
         cluster.admit(nodes, {})
         self._start([*nodes, cluster.nodes[OWNER]])
+        if group.standby:
+            pair = self._pairs[nodes[0].peer.address]
+            machines = [machine.node for machine in pair.machines]
+            self._start(machines)
+            pair.prepare()
+            self._start([*machines, *nodes])
         cluster.share.gone = bool(self._outages[cluster.name])
+
+    def _add_machines(
+        self, cluster: SimulatedCluster, name: str, bind: Callable[[Path], TurnFunction]
+    ) -> StandbyPair:
+        address = f"{name}@{cluster.name}"
+        names = self._layout.machines[address]
+        pair = self._pairs[address] = StandbyPair(cluster, name, names, Path(self._folder), bind)
+        self._machines |= {machine.peer.address: (pair, machine) for machine in pair.machines}
+        self._start([machine.node for machine in pair.machines])
+        return pair
 
     def _load_agent(self, cluster: SimulatedCluster, name: str) -> LocalPeer:
         """Let an owner read an agent, as a real machine reads its database or its copy."""
@@ -370,25 +416,38 @@ class _Simulation:
     def _deliver(self, delivery: Delivery) -> None:
         self._services[delivery.agent].mailboxes[delivery.connection.name].deliver(delivery)
         name, _, cluster = delivery.agent.partition("@")
-        self._wake(self._clusters[cluster].nodes[name], DELIVERY_MS)
+        pair = self._pairs.get(delivery.agent)
+        nodes = [each.agent for each in pair.machines] if pair else []
+        for node in filter(None, nodes or [self._clusters[cluster].nodes[name]]):
+            self._wake(node, DELIVERY_MS)
 
-    def _apply_fault(self, fault: Fault, change: int) -> None:
-        """Begin a fault if `change` is 1, or end it if that is -1. Faults may overlap."""
-        if fault.link:
-            first, second = fault.link
-            targets = [f"{name_bridge(second)}@{first}", f"{name_bridge(first)}@{second}"]
-        elif fault.agent:
-            targets = [address for _, address in self._layout.find_agents(fault.agent)]
-        else:
-            targets = [fault.folder]
-        self._outages.update(dict.fromkeys(targets, change))
+    def _apply_fault(self, fault: Fault, targets: list[str], change: int) -> None:
+        """Begin a fault if `change` is 1, or end it if that is -1. Faults may overlap.
+
+        Its beginning fills `targets`, because an agent may have another host by its end.
+        """
+        targets += self._find_targets(fault) if change > 0 else ()
+        (self._cuts if fault.cut_off else self._outages).update(dict.fromkeys(targets, change))
         for target in targets:
             name, _, cluster_name = target.rpartition("@")
             cluster = self._clusters[cluster_name]
             cluster.share.gone = bool(self._outages[cluster.name])
+            if target in self._machines:
+                self._machines[target][1].share.set_cut_off(is_cut_off=bool(self._cuts[target]))
             for node in cluster.nodes.values() if change < 0 else ():
-                if name in ("", node.peer.name):
+                if name in ("", node.peer.name) or fault.cut_off:
                     self._wake(node, 0)
+
+    def _find_targets(self, fault: Fault) -> list[str]:
+        if fault.link:
+            first, second = fault.link
+            return [f"{name_bridge(second)}@{first}", f"{name_bridge(first)}@{second}"]
+        if not fault.agent:
+            return [fault.folder]
+        return [
+            self._pairs[address].host.peer.address if group.standby else address
+            for group, address in self._layout.find_agents(fault.agent)
+        ]
 
     def _sample(self) -> None:
         for cluster in self._clusters.values():
@@ -411,6 +470,11 @@ class _Simulation:
             rank = (position << 32) + self._order.randrange(1 << 32)
             self._schedule(at_ms, partial(self._run_if_due, node), rank)
 
+    def _get_interval_ms(self, node: Node) -> int:
+        if node.machine or MACHINE_ROLE in node.roles:
+            return min(self._heartbeat_ms, MACHINE_INTERVAL_MS)
+        return self._heartbeat_ms
+
     def _find_next_tick_ms(self, node: Node) -> int:
         peer = node.peer
         wall_times_ms = [get_follow_up_ms(peer)]
@@ -423,8 +487,9 @@ class _Simulation:
             wall_times_ms += [cause.due_at for cause in peer.home[TurnStore].list_causes("pending")]
         if services := self._services.get(peer.address):
             wall_times_ms += services.list_decision_times(peer).values()
+        idle_ms = self._now_ms + self._get_interval_ms(node)
         times_ms = [wall_ms - START_MS for wall_ms in wall_times_ms]
-        return min([self._now_ms + self._heartbeat_ms, *(t for t in times_ms if t > self._now_ms)])
+        return min([idle_ms, *(time_ms for time_ms in times_ms if time_ms > self._now_ms)])
 
     def _notice_write(self, cluster: SimulatedCluster, path: str) -> None:
         match path.split("/"):
@@ -465,22 +530,43 @@ class _Simulation:
         if node.due_ms != self._now_ms:
             return  # An earlier tick has taken the place of this one.
         node.due_ms = None
-        if self._outages[node.peer.address]:
+        if self._outages[node.machine or node.peer.address]:
             return  # The end of the fault wakes it.
+        if node.kind == "machine":
+            self._run_machine(*self._machines[node.machine])
+            return
         self._homes.load(node)
+        place = self._locate(node)
         if services := self._services.get(node.peer.address):
             services.poll_mailboxes(node.peer)
-            services.decide_calls(node.peer)
+            if not self._cuts[node.machine]:  # Its questions do not reach the owner.
+                is_made = partial(self._work.is_made_elsewhere, node.peer, place)
+                services.decide_calls(node.peer, is_made)
+            services.send_calls(node.peer)
         with self._meter.measure_tick(node, node.partner):
             if self._tick(node) and node.function is not None:
                 self._take_turn(node, node.function)
         if services:
             services.poll_mailboxes(node.peer)  # The turn may have made room for waiting mails.
         if node.kind == "agent":
-            self._work.observe(node.peer, services.take_reads() if services else None)
+            self._work.observe(node.peer, place, services.take_reads() if services else None)
             if approve_outlets(node.peer):
                 self._wake(node, DELIVERY_MS)
         self._wake(node, None)
+
+    def _locate(self, node: Node) -> Place:
+        return self._machines[node.machine][1].place if node.machine else Place(node.peer.address)
+
+    def _run_machine(self, pair: StandbyPair, machine: SimulatedMachine) -> None:
+        """Tick a machine, and then its agent, as its scheduled job does."""
+        had_agent = machine.agent is not None
+        with self._meter.measure_tick(machine.node):
+            pair.tick_machine(machine)
+        if machine.agent is not None:
+            self._wake(machine.agent, 0)
+        elif had_agent:
+            self._work.withdraw_calls(machine.place)
+        self._wake(machine.node, None)
 
     def _tick(self, node: Node) -> bool:
         """Tick a peer, with the other identity of a bridge. Return whether its folder worked."""
@@ -526,8 +612,13 @@ class _Simulation:
                 summary=hide_folder(turn.summary, self._folder),
                 error=hide_folder(turn.error, self._folder),
                 traceback="".join(tracebacks),
+                machine=self._locate(node).machine,
             )
         )
+        if node.machine:  # A real turn ends with a snapshot, and with a tick that copies it.
+            with agent.home.transaction(durable=False):
+                agent.home.state.delete(state_keys.COPY_SCANNED_AT)
+            self._wake(node, DELIVERY_MS)
         if agent.home.state.list_suffixes(state_keys.WATCHER) or any(
             cause["kind"] == "linked" or is_assigned_here(agent, cause["id"]) for cause in causes
         ):

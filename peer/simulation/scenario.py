@@ -247,12 +247,17 @@ class AgentGroup(_Table):
     answer_files: _List[str] = Field(
         default=[], description="The files that those answers can use."
     )
+    standby: bool = Field(
+        default=False, description="Whether it has a standby. A function has no sandbox."
+    )
 
     @model_validator(mode="after")
-    def _check_answers(self) -> Self:
+    def _check_keys(self) -> Self:
         has_files = isinstance(self.function, str) or not self.answer_files
         fix = "give the function as FILE:FUNCTION"
         require(has_files, "the agents have no files", fix, "answer_files")
+        is_single = not (self.standby and self.count)
+        require(is_single, "a group cannot have a standby", "remove `count`", "standby")
         return self
 
     def list_names(self) -> list[str]:
@@ -278,6 +283,9 @@ class Team(_Table):
         examples=[{"clerk": "stand_ins.py:clerk"}],
     )
     connections: Mapping[str, StandIn] = Field(default={}, description="The stand-ins by name.")
+    standbys: _List[str] = Field(
+        default=[], description="The agents that have a standby.", examples=[["clerk"]]
+    )
 
     @model_validator(mode="after")
     def _check_stand_ins(self) -> Self:
@@ -450,10 +458,16 @@ class Fault(_Table):
 
     at: _Time = Field(description="Its start.", examples=["1d"])
     until: _OptionalTime = Field(default="", description="Its end, if any.")
-    agent: str = Field(default="", description="An agent or a group that stops. It keeps its home.")
+    agent: str = Field(
+        default="",
+        description="An agent or a group that stops. With a standby, that is its host at the time.",
+    )
     folder: str = Field(default="", description="A cluster whose shared folder is unreachable.")
     link: _Link | None = Field(
         default=None, description="Two clusters whose bridge stops.", examples=[["shop", "partner"]]
+    )
+    cut_off: bool = Field(
+        default=False, description="Whether that host runs on, and only its folder stops syncing."
     )
 
     @model_validator(mode="after")
@@ -462,12 +476,15 @@ class Fault(_Table):
         require(is_single, "a fault has one target", "set one of `agent`, `folder` and `link`")
         is_ordered = not self.until or parse_time_ms(self.until) > parse_time_ms(self.at)
         require(is_ordered, "the fault ends before it begins", "count from the start", "until")
+        require(self.agent or not self.cut_off, "it belongs to `agent`", "remove it", "cut_off")
         return self
 
     def describe(self) -> str:
         """Return the outage in a few words."""
         if self.link:
             return f"the bridge between {' and '.join(self.link)} is down"
+        if self.cut_off:
+            return f"{self.agent} is cut off"
         return f"{self.agent} is down" if self.agent else f"the folder of {self.folder} is down"
 
 

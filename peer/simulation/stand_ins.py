@@ -17,7 +17,7 @@ from peer.agents.connections.clients import send_approved_calls
 from peer.agents.connections.mailbox.polling import poll_mailbox
 from peer.agents.connections.permissions import find_connection
 from peer.agents.connections.states import list_due_calls
-from peer.agents.connections.store import CallStore
+from peer.agents.connections.store import CallStore, StoredCall
 from peer.agents.connections.transport import (
     Call,
     NoReplyError,
@@ -189,13 +189,17 @@ class SimulatedServices:
             if self._stand_ins[call.connection].owner != "ignores"
         }
 
-    def decide_calls(self, agent: LocalPeer) -> None:
-        """Make the owner's decisions that are due, and send the approved calls."""
+    def decide_calls(self, agent: LocalPeer, is_made: Callable[[StoredCall], bool]) -> None:
+        """Make the owner's decisions that are due. `is_made` looks for a call in its service."""
         times_ms = self.list_decision_times(agent)
         for call in agent.home[CallStore].list_open():
             is_due = call.id in times_ms and times_ms[call.id] <= agent.clock.wall_ms()
             if is_due and call.state in ("held", "unknown"):
                 approve = self._stand_ins[call.connection].owner == "approves"
-                decide_call(agent, call, approve=approve and call.state == "held")
+                approve = approve and call.state == "held" and not is_made(call)
+                decide_call(agent, call, approve=approve)
+
+    def send_calls(self, agent: LocalPeer) -> None:
+        """Send the approved calls."""
         if list_due_calls(agent):
             send_approved_calls(agent, partial(self.open_transport, agent))

@@ -135,6 +135,8 @@ def rebuild_config(
     """
     from peer.agents.definition.engine_keys import check_new_engines, check_sandbox
 
+    if request.host.identity.is_simulated:  # Stand-ins replace its engines and programs.
+        return replace(previous, directory=request.directory), []
     applied = applied or _Document(request._replace(previous=previous), b"").render()
     document = _Document(request, applied, is_applied=True)
     with document.locate_errors():

@@ -169,7 +169,8 @@ def _read_file(agent: LocalPeer, directory: str, path: str) -> tuple[str, int]:
     now_ms = agent.clock.wall_ms()
     with suppress(OSError, UsageError), open_untrusted_file(directory, path) as file:
         # A simulated agent's clock is not that of the file system.
-        changed_ms = os.fstat(file.fileno()).st_mtime_ns // 1_000_000 if agent.folder else now_ms
+        is_real = agent.folder and not agent.identity.is_simulated
+        changed_ms = os.fstat(file.fileno()).st_mtime_ns // 1_000_000 if is_real else now_ms
         text = decode_bytes(file.read(MAX_FILE_BYTES)).annotate()
         return text, max(min(changed_ms, now_ms), 0)
     return "", now_ms

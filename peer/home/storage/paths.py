@@ -209,7 +209,7 @@ START_AGAIN_REMEDY = (
     "`knowledge export DIR`, `connect --remove` and `schedule remove --all`; then move that home "
     "away, and with this version run `peer setup` and `peer knowledge import DIR`"
 )
-SIMULATED_SHARE = "memory"  # A real location is an absolute path or a URL.
+SIMULATED_SHARE = "simulated"  # A real location is an absolute path or a URL.
 MAX_FORMER_PATHS = 8
 SANDBOX_FOLDER_PREFIX = "peer-box-"  # Of the temporary directories that tasks can write.
 DOCUMENTS_FOLDER = "documents"  # A steward's copies of the documents that it signed.

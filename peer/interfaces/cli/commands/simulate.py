@@ -122,7 +122,8 @@ def _format_summary(
 ) -> Iterator[str]:
     remark = f", one of {len(series.runs)} runs" if series.runs[1:] else ""
     yield output.bold(report.describe_run(result) + remark)
-    for label, text in (report.summarize(result) | report.describe_levels(result)).items():
+    figures = report.summarize(result) | report.describe_levels(result)
+    for label, text in (*figures.items(), *report.describe_takeovers(result)):
         first, *rest = text.splitlines()
         yield f"{output.dim(label.ljust(9))}  {first}"
         yield from (f"{'':9}  {line}" for line in rest)
