@@ -36,14 +36,14 @@ class Silence:
     """The time for which an agent's host has sent no heartbeat.
 
     Attributes:
-        stamp: Identifies its last heartbeat.
-        since_ms: The wall-clock time of that.
-        overdue_ms: The wall-clock time from which it has been late.
+        host: The host's last heartbeat.
+        stamp: Identifies that.
+        since_ms: Its wall-clock time.
     """
 
+    host: Neighbour
     stamp: str
     since_ms: int
-    overdue_ms: int
 
 
 def is_unresponsive(peer: LocalPeer, row: Neighbour) -> bool:
@@ -59,11 +59,19 @@ def find_silence(peer: LocalPeer, agent: Member) -> Silence | None:
     is_declared = peer.home.problems.get_subjects("dead_peer") & {agent.host, agent.name}
     if not (is_declared and machine and is_unresponsive(peer, machine)):
         return None
-    since_ms = _date_heartbeat(peer, machine)
-    overdue_ms = since_ms + round(_LATE_INTERVALS * machine.next_tick_ms)
-    if own and (own.lifecycle == "left" or _date_heartbeat(peer, own) > overdue_ms):
+    if own and (own.lifecycle == "left" or _is_later(peer, own, machine)):
         return None
-    return Silence(f"{agent.term} {machine.epoch} {machine.seq}", since_ms, overdue_ms)
+    stamp = f"{agent.term} {machine.epoch} {machine.seq}"
+    return Silence(machine, stamp, _date_heartbeat(peer, machine))
+
+
+def _is_later(peer: LocalPeer, row: Neighbour, host: Neighbour) -> bool:
+    """Return whether a heartbeat was written when the next one of a host was already late.
+
+    Both measures must agree: a heartbeat may be read long after its arrival, and clocks may differ.
+    """
+    seen_ms = _date_heartbeat(peer, row) - _date_heartbeat(peer, host)
+    return min(seen_ms, row.at - host.at) > _LATE_INTERVALS * host.next_tick_ms
 
 
 def _date_heartbeat(peer: LocalPeer, row: Neighbour) -> int:
@@ -73,7 +81,8 @@ def _date_heartbeat(peer: LocalPeer, row: Neighbour) -> int:
 
 def has_watched(peer: LocalPeer, silence: Silence) -> bool:
     """Return whether a machine has ticked, and had the shared folder, throughout a silence."""
-    return find_return_ms(peer) <= silence.since_ms
+    created_ms = peer.clock.wall_ms() - peer.age_ms
+    return max(created_ms, find_return_ms(peer)) <= silence.since_ms
 
 
 def has_caught_up(peer: LocalPeer, agent: Member, silence: Silence) -> bool:
@@ -88,20 +97,18 @@ def is_settled(peer: LocalPeer, silence: Silence, blind_at: int) -> bool:
     return blind_at <= silence.since_ms or peer.clock.wall_ms() - blind_at >= CATCH_UP_MS
 
 
-def find_contact_ms(peer: LocalPeer, agent: Member) -> int:
-    """Return the time of the latest sign that a standby is connected, or 0 if there is none."""
+def has_contact(peer: LocalPeer, agent: Member, silence: Silence | None = None) -> bool:
+    """Return whether a standby is connected, and has been so since a silent host became late."""
     if not get_share_directory(peer.identity.share):
-        return peer.clock.wall_ms()  # The tick has just asked a git remote or NATS.
+        return True  # The tick has just asked a git remote or NATS.
     home = get_home_root(peer.folder or "")
     excluded = {agent.host, *(entry.name for _, entry in list_identities(home, "peers", errors=[]))}
     authorization = get_authorization(peer)
-    witnesses = (
-        row
+    return any(
+        not is_unresponsive(peer, row) and (silence is None or _is_later(peer, row, silence.host))
         for name, row in peer.home.neighbours.all().items()
         if name not in excluded and _is_machine(authorization.find_member(name))
     )
-    dates = (_date_heartbeat(peer, row) for row in witnesses if not is_unresponsive(peer, row))
-    return max(dates, default=0)
 
 
 def _is_machine(member: Member | None) -> bool:

@@ -77,7 +77,7 @@ def _review_agent(host: LocalPeer, name: str) -> None:
 def _watch_host(host: LocalPeer, member: Member, stored: Standby) -> None:
     state = member.get_key_state(stored.key)
     standby = replace(stored, loss="", reason="")
-    if not evidence.find_contact_ms(host, member):
+    if not evidence.has_contact(host, member):
         standby = replace(standby, alone_at=host.clock.wall_ms())
     silence = evidence.find_silence(host, member) if state == "spare" else None
     if silence or state == "active":
@@ -127,7 +127,7 @@ def _explain_question(
         return "its other key is revoked, but not that key's machine" if is_unclear else ""
     if not evidence.has_watched(host, silence):
         return f"{host.name} was asleep or offline for part of that time"
-    has_contact = evidence.find_contact_ms(host, plan.member) > silence.overdue_ms
+    has_contact = evidence.has_contact(host, plan.member, silence)
     if not (has_contact and evidence.is_settled(host, silence, standby.alone_at)):
         return f"{host.name} sees no third machine, and so may be the one that is cut off"
     return ""

@@ -12,7 +12,7 @@ from peer.agents.identities import get_agent_folder
 from peer.agents.moving.plan import MovePlan
 from peer.agents.replication.copies import sort_omissions
 from peer.agents.snapshots.scan import format_path
-from peer.agents.standby.evidence import find_contact_ms
+from peer.agents.standby.evidence import has_contact
 from peer.agents.standby_record import find_live_standby
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
@@ -52,7 +52,7 @@ def describe_standby(host: LocalPeer, plan: MovePlan) -> Iterator[str]:
     occasion = f"when {machine} is dead and work is due"
     if not plan.config.has_sandbox:
         yield f"ask you to take over {occasion}, because {name} has no sandbox"
-    elif not find_contact_ms(host, plan.member):
+    elif not has_contact(host, plan.member):
         yield f"ask you to take over {occasion}, as long as this machine sees no third one"
     else:
         yield f"take over by itself {occasion}"

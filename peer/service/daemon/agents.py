@@ -19,6 +19,7 @@ from peer.agents.routines.checks import list_due_checks
 from peer.agents.routines.store import RoutineStore
 from peer.agents.routines.watches import FolderWatches
 from peer.agents.runner.launcher import is_tick_needed
+from peer.agents.standby_record import list_spared_agents
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -47,6 +48,15 @@ def is_tick_requested(peer: LocalPeer) -> bool:
     state = peer.home.state
     requested_ms = state.get(state_keys.TICK_REQUESTED_AT)
     return state.get(state_keys.TICK_STARTED_AT) < requested_ms <= peer.clock.wall_ms()
+
+
+def is_stepping_down(host: LocalPeer) -> bool:
+    """Return whether a machine still has an agent that its standby has taken over."""
+    if not (spared := list_spared_agents(host)):
+        return False
+    from peer.agents.standby.step_down import must_step_down  # It is slow to import.
+
+    return any(must_step_down(host, member) for member in spared)
 
 
 class HostedAgents:

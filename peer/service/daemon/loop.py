@@ -26,7 +26,7 @@ from peer.home.storage.mail.sent import UnsentMonitor
 from peer.home.storage.paths import is_url
 from peer.home.tick_report import TickReport
 from peer.platform.drives import find_remote_mount_type
-from peer.service.daemon.agents import HostedAgents
+from peer.service.daemon.agents import HostedAgents, is_stepping_down
 from peer.service.daemon.alerts import FeedTracker
 from peer.service.daemon.bridges import HostedBridges
 from peer.service.daemon.waiter import Waiter
@@ -408,8 +408,9 @@ class DaemonLoop:
         if report.delivered or report.published or report.fetched_bytes:
             self._send_backoff_ms = 0
         self._send_retry_at_ms = 0
-        # Retry if a message awaits a receipt, could not be written, or is missing its attachments.
-        if report.fetching or self._unsent.has_unsent():
+        # Retry if a message awaits a receipt, could not be written, or is missing its attachments,
+        # and until the last process of an agent that was taken over has ended.
+        if report.fetching or self._unsent.has_unsent() or is_stepping_down(self._peer):
             self._send_backoff_ms = min(
                 max(2 * self._send_backoff_ms, MIN_SEND_BACKOFF_MS), MAX_SEND_BACKOFF_MS
             )

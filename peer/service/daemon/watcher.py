@@ -17,10 +17,11 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
+from peer.agents.standby_record import list_spared_agents
 from peer.home.local_peer import LocalPeer
 from peer.service.daemon.alerts import AlertScanner, FeedTracker
 from peer.service.tick.prefetch import prefetch_if_looped_back
-from soma_protocol.errors import MissingError, SpecialFileError, WrongShareError
+from soma_protocol.errors import MissingError, ShareDeniedError, SpecialFileError, WrongShareError
 from soma_registry import inbox, layout
 from soma_registry.batch import get_batching
 from soma_registry.drive.access import prefetch
@@ -75,6 +76,10 @@ class FolderScanner:
                 self.folders[layout.mail_folder(neighbour.name, own_name)] = _make_page_filter(
                     neighbour.name
                 )
+        if dead := {neighbour.name for neighbour in neighbours if neighbour.state == "dead"}:
+            for agent in list_spared_agents(self._peer):
+                if agent.host in dead:  # A message for it makes the takeover due (STANDBY-3).
+                    self.folders[layout.inbox_folder(agent.name)] = layout.parse_inbox_file_name
 
     def prefetch(self) -> None:
         """Start the listings of `has_new_files`, inside a snapshot of a network drive."""
@@ -117,6 +122,10 @@ class FolderScanner:
         except MissingError:
             self._check_marker()
             return set()
+        except ShareDeniedError:
+            if layout.is_inbox_folder(folder) and folder != layout.inbox_folder(self._peer.name):
+                return set()  # The agent's host may use another account.
+            raise
         except SpecialFileError:
             if not layout.is_inbox_folder(folder):
                 raise
@@ -133,7 +142,8 @@ class FolderScanner:
 
 
 def _is_charter_file(name: str) -> bool:
-    return layout.is_document_file(name) or layout.is_ticket_file(name)
+    is_term = layout.parse_term_file_name(name) is not None
+    return is_term or layout.is_document_file(name) or layout.is_ticket_file(name)
 
 
 def _make_page_filter(author: str) -> NameFilter:

@@ -1,0 +1,118 @@
+"""The service takes over and steps down without waiting for its next scheduled tick."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import ExitStack
+
+import pytest
+
+from peer.agents.connections.states import SENDER_LOCK
+from peer.agents.turns.store import TurnStore
+from peer.home import lock
+from peer.service.daemon.loop import DaemonLoop
+from peer.service.daemon.watcher import NullNotifier
+from tests.support.agent_machines import Machine
+from tests.support.moves import list_served
+from tests.support.standbys import Office
+
+pytestmark = pytest.mark.integration
+STEP_MS = 10_000
+
+
+class Steps:
+    """A waiter that shifts the clock, and takes the next step of a test after each `STEP_MS`."""
+
+    def __init__(self, office: Office, steps: list[Callable[[], object]]) -> None:
+        self.steps = steps
+        self._office = office
+        self._waited_ms = 0
+
+    def wait(self, ms: int) -> None:
+        self._office.offset_ms += ms
+        self._waited_ms += ms
+        if self._waited_ms >= STEP_MS:
+            self._waited_ms = 0
+            self.steps.pop(0)()
+
+    def wake(self) -> None:
+        """Do nothing, because no other thread is waiting."""
+
+
+def serve(office: Office, machine: Machine, *steps: Callable[[], object]) -> None:
+    """Run a machine's service, whose schedule has no tick soon, until some time after the steps."""
+    machine("config", "set", "schedule.cron", "300d")
+    waiter = Steps(office, [*steps, lambda: None])
+    with machine.open(machine.base.name) as peer:
+        DaemonLoop(
+            peer,
+            waiter,
+            NullNotifier(),
+            scan_interval_ms=1_000,
+            should_stop=lambda: not waiter.steps,
+            emit=lambda *_, **__: None,
+        ).run()
+
+
+def has_agent(machine: Machine) -> bool:
+    return any(machine.home.glob("peers/books.*/identity.json"))
+
+
+def take_over(office: Office) -> None:
+    office.ask("One.")
+    office.pass_ticks(3, office.laptop, office.mini)
+    assert has_agent(office.mini)
+
+
+@pytest.fixture
+def ready(office: Office) -> Office:
+    office.pretend_sandbox()
+    office.prepare()
+    return office
+
+
+def test_host_steps_down_as_soon_as_the_term_arrives(ready):
+    """STANDBY-6."""
+    take_over(ready)
+    [term] = ready.laptop.share.glob("charter/term.*")
+    hidden = term.rename(ready.laptop.base / term.name)
+
+    def deliver_term() -> None:
+        assert has_agent(ready.server)
+        hidden.rename(term)
+
+    serve(ready, ready.server, deliver_term)
+    assert not has_agent(ready.server)
+
+
+def test_host_steps_down_as_soon_as_a_running_call_has_ended(ready):
+    """STANDBY-6."""
+    take_over(ready)
+    [folder] = ready.server.home.glob("peers/books.*")
+    with ExitStack() as call:
+        assert call.enter_context(lock.try_acquire(str(folder), SENDER_LOCK))
+
+        def end_call() -> None:
+            assert has_agent(ready.server)
+            call.close()
+
+        serve(ready, ready.server, end_call)
+    assert not has_agent(ready.server)
+
+
+def test_message_for_the_agent_of_a_dead_host_starts_the_takeover(ready, monkeypatch):
+    """STANDBY-3."""
+    ready.pass_ticks(4, ready.laptop, ready.mini)
+    started = []
+    monkeypatch.setattr(
+        "peer.agents.runner.launcher.start_turn",
+        lambda agent, _: started.append(agent.home[TurnStore].list_causes("pending")),
+    )
+
+    def ask() -> None:
+        assert not has_agent(ready.mini)
+        ready.ask("One.")
+
+    serve(ready, ready.mini, ask, lambda: ready.laptop("tick"))
+    assert any(started)
+    assert list_served(ready.mini) == ["One."]
