@@ -444,7 +444,8 @@ def write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
         if any(connection.url for connection in config.connections):
             # An engine's sandbox and tools can read only this part of the home.
             skill_path = os.path.join(folder, INPUTS_FOLDER, "caldav.md")
-            shutil.copyfile(CALDAV_SKILL, skill_path)
+            with open(CALDAV_SKILL, "rb") as skill:
+                write_private(skill_path, skill.read(), durable=False)
         text = format_briefing(peer, briefing, folder, skill_path)
     write_private(os.path.join(folder, DATA_FILE), briefing.encode(), durable=False)
     write_private(os.path.join(folder, BRIEFING_FILE), text.encode(), durable=False)

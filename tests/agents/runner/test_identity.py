@@ -104,6 +104,7 @@ def test_any_http_connection_names_the_calendar_skill(laptop, started) -> None:
     (laptop.base / "helper" / "agent.toml").write_text(definition)
     laptop("agent", "add", "helper", "--yes")
     assert "caldav.md" in Path(begin_turn(laptop), launcher.BRIEFING_FILE).read_text()
+    assert "caldav.md" not in laptop.run(["doctor"]).stdout  # It is private, like the whole home.
 
 
 def test_briefing_asks_a_command_for_the_silence_that_openclaw_accepts(laptop, started) -> None:
