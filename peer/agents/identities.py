@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, suppress
 from peer.agents.call_archive import archive_calls
 from peer.agents.connections.kept_servers import stop_kept_servers
 from peer.agents.runner.launcher import TURN_LOCK
-from peer.agents.standby_record import STANDBY_PROBLEM, find_standby
+from peer.agents.standby_record import find_standby
 from peer.home import keys, lock
 from peer.home.agent_facts import HOST_FILE, list_agent_folders
 from peer.home.local_peer import LocalPeer
@@ -32,6 +32,11 @@ _SETTINGS_FILE = "settings.toml"
 def lock_agents(host: LocalPeer) -> AbstractContextManager[None]:
     """Return a context in which no other process adds or changes an agent of a home."""
     return lock.wait_for_lock(os.path.dirname(host.folder or ""), _AGENTS_LOCK, lambda: None)
+
+
+def are_agents_locked(host: LocalPeer) -> bool:
+    """Return whether a process is inside `lock_agents`."""
+    return lock.is_held(os.path.dirname(host.folder or ""), _AGENTS_LOCK)
 
 
 def get_agent_folder(host: LocalPeer, name: str) -> str:
@@ -95,7 +100,6 @@ def forget_standby(host: LocalPeer, name: str) -> None:
         host.share.remove(layout.spare_card_path(host.name, name))
     with host.home.transaction():
         host.home.state.delete(state_keys.STANDBY[name])
-        host.home.problems.resolve(STANDBY_PROBLEM, host.clock.wall_ms(), name)
         request_rule_update(host)
 
 

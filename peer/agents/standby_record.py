@@ -13,8 +13,6 @@ from soma_protocol import wire
 from soma_protocol.governance.documents import Member
 from soma_protocol.records import record
 
-STANDBY_PROBLEM = "standby"  # The kind of the problem about a standby that is not ready.
-
 
 @record(kw_only=True)
 class Confirmation:

@@ -25,7 +25,6 @@ from peer.agents.moving.plan import MovePlan, plan_move
 from peer.agents.replication.copies import find_copy
 from peer.agents.standby.grants import list_wider_grants
 from peer.agents.standby_record import (
-    STANDBY_PROBLEM,
     Standby,
     find_standby,
     list_standbys,
@@ -220,8 +219,3 @@ def _check_shared_folder(host: LocalPeer, name: str) -> Iterator[str]:
             f"this account cannot write {path}; let it write there, as the account of the "
             "agent's host must too"
         )
-
-
-def record_problem(host: LocalPeer, standby: Standby) -> None:
-    """Close the stored warning, which `peer status` now derives. Requires a transaction."""
-    host.home.problems.resolve(STANDBY_PROBLEM, host.clock.wall_ms(), standby.name)

@@ -22,7 +22,7 @@ from peer.agents.replication.receive import receive_copies
 from peer.agents.standby import evidence
 from peer.agents.standby.approval import build_takeover
 from peer.agents.standby.listing import is_promoted_by_removal, review_listing
-from peer.agents.standby.readiness import check_standby, record_problem, review_plan
+from peer.agents.standby.readiness import check_standby, review_plan
 from peer.agents.standby.step_down import must_step_down, step_down
 from peer.agents.standby.stop_report import report_unused_term
 from peer.agents.standby_record import (
@@ -51,6 +51,8 @@ def review_standbys(host: LocalPeer) -> list[str]:
     names = [member.name for member in list_spared_agents(host)]
     names += (standby.name for standby in list_standbys(host))
     for name in dict.fromkeys(names):
+        if identities.are_agents_locked(host):  # The command may wait for a lock of this process.
+            break
         try:
             _review_agent(host, name)
         except ShareUnavailableError:
@@ -134,12 +136,11 @@ def _explain_question(
 
 
 def _update_record(host: LocalPeer, stored: Standby, standby: Standby) -> bool:
-    """Replace a record and its problem, or return False if a command has changed it meanwhile."""
+    """Replace a record, or return False if a command has changed it meanwhile."""
     if standby == stored:
         return True
     with host.home.transaction(durable=False):
         if find_standby(host, stored.name) != stored:
             return False
         save_standby(host, standby)
-        record_problem(host, standby)
     return True

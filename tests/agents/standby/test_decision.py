@@ -12,14 +12,6 @@ from tests.support.standbys import INTERVAL_MS, Office
 pytestmark = pytest.mark.integration
 
 
-@pytest.fixture
-def ready(office: Office) -> Office:
-    """Return the office, whose agent has a sandbox and the standby mini."""
-    office.pretend_sandbox()
-    office.prepare()
-    return office
-
-
 def lose_server(office: Office, count: int = 4) -> None:
     office.pass_ticks(count, office.laptop, office.mini)
 
@@ -50,46 +42,46 @@ def add_routine(office: Office, settings: str) -> None:
     office.pass_ticks(1)
 
 
-def test_standby_waits_until_work_is_due(ready):
+def test_standby_waits_until_work_is_due(prepared):
     """STANDBY-3."""
-    lose_server(ready, 6)
-    assert not find_question(ready)
-    ready.ask("One.")
-    ready.mini("tick")
-    assert serve_on_mini(ready) == ["One."]
+    lose_server(prepared, 6)
+    assert not find_question(prepared)
+    prepared.ask("One.")
+    prepared.mini("tick")
+    assert serve_on_mini(prepared) == ["One."]
 
 
-def test_request_that_the_host_had_received_is_due(ready):
+def test_request_that_the_host_had_received_is_due(prepared):
     """STANDBY-3."""
-    ready.ask("One.")
-    ready.pass_ticks(2)
-    assert not list(ready.laptop.share.glob("peers/books/inbox/*.page"))
-    lose_server(ready)
-    assert serve_on_mini(ready) == ["One."]
+    prepared.ask("One.")
+    prepared.pass_ticks(2)
+    assert not list(prepared.laptop.share.glob("peers/books/inbox/*.page"))
+    lose_server(prepared)
+    assert serve_on_mini(prepared) == ["One."]
 
 
-def test_request_of_the_standby_is_due(ready):
+def test_request_of_the_standby_is_due(prepared):
     """STANDBY-3."""
-    lose_server(ready)
-    ready.mini("send", "books", "One.")
-    for page in ready.laptop.share.glob("peers/books/inbox/*.page"):
+    lose_server(prepared)
+    prepared.mini("send", "books", "One.")
+    for page in prepared.laptop.share.glob("peers/books/inbox/*.page"):
         page.unlink()
-    ready.mini("tick")
-    assert ready.find_host(ready.mini) == "mini"
+    prepared.mini("tick")
+    assert prepared.find_host(prepared.mini) == "mini"
 
 
-def test_held_call_is_due(ready):
+def test_held_call_is_due(prepared):
     """STANDBY-3."""
 
     def call(turn: Turn) -> None:
         turn.call("shop", "POST", "/orders", data="{}")
 
-    ready.ask("One.")
-    take_turns(ready.server, call)
-    ready.pass_ticks(3)
-    assert not list(ready.laptop.share.glob("peers/books/inbox/*.page"))
-    lose_server(ready)
-    assert ready.find_host(ready.mini) == "mini"
+    prepared.ask("One.")
+    take_turns(prepared.server, call)
+    prepared.pass_ticks(3)
+    assert not list(prepared.laptop.share.glob("peers/books/inbox/*.page"))
+    lose_server(prepared)
+    assert prepared.find_host(prepared.mini) == "mini"
 
 
 def test_routine_is_due_only_from_its_time(office):
@@ -103,20 +95,20 @@ def test_routine_is_due_only_from_its_time(office):
     assert office.find_host(office.mini) == "mini"
 
 
-def test_reminder_is_due_only_from_its_time(ready):
+def test_reminder_is_due_only_from_its_time(prepared):
     """STANDBY-3."""
 
     def remind(turn: Turn) -> str:
         turn.add_routine("Chase the invoice.", at="9m")
         return "Noted."
 
-    ready.ask("One.")
-    take_turns(ready.server, remind)
-    ready.pass_ticks(2)
-    lose_server(ready)
-    assert not find_question(ready)
-    lose_server(ready)
-    assert ready.find_host(ready.mini) == "mini"
+    prepared.ask("One.")
+    take_turns(prepared.server, remind)
+    prepared.pass_ticks(2)
+    lose_server(prepared)
+    assert not find_question(prepared)
+    lose_server(prepared)
+    assert prepared.find_host(prepared.mini) == "mini"
 
 
 def test_watched_folder_is_always_due(office, tmp_path):
@@ -129,55 +121,55 @@ def test_watched_folder_is_always_due(office, tmp_path):
     assert office.find_host(office.mini) == "mini"
 
 
-def test_paused_agent_is_not_taken_over(ready):
+def test_paused_agent_is_not_taken_over(prepared):
     """STANDBY-3."""
-    ready.server("agent", "pause", "books")
-    ready.pass_ticks(1)
-    ready.ask("One.")
-    lose_server(ready)
-    assert not find_question(ready)
+    prepared.server("agent", "pause", "books")
+    prepared.pass_ticks(1)
+    prepared.ask("One.")
+    lose_server(prepared)
+    assert not find_question(prepared)
 
 
-def test_pause_that_the_host_has_missed_holds_on_the_standby(ready):
+def test_pause_that_the_host_has_missed_holds_on_the_standby(prepared):
     """STANDBY-3."""
-    ready.ask("One.")
-    ready.laptop.run(["agent", "pause", "books"])
-    lose_server(ready)
-    assert ready.find_host(ready.mini) == "mini"
-    assert serve_on_mini(ready) == []
+    prepared.ask("One.")
+    prepared.laptop.run(["agent", "pause", "books"])
+    lose_server(prepared)
+    assert prepared.find_host(prepared.mini) == "mini"
+    assert serve_on_mini(prepared) == []
 
 
 @pytest.mark.parametrize("scope", [["books"], ["server"], ["mini"], []], ids=str)
-def test_halt_defers_the_takeover(ready, scope):
+def test_halt_defers_the_takeover(prepared, scope):
     """STANDBY-3."""
-    ready.ask("One.")
-    ready.laptop("halt", *scope)
-    lose_server(ready)
-    assert not find_question(ready)
-    ready.laptop("resume", *scope)
-    lose_server(ready, 2)
-    assert serve_on_mini(ready) == ["One."]
+    prepared.ask("One.")
+    prepared.laptop("halt", *scope)
+    lose_server(prepared)
+    assert not find_question(prepared)
+    prepared.laptop("resume", *scope)
+    lose_server(prepared, 2)
+    assert serve_on_mini(prepared) == ["One."]
 
 
-def test_standby_that_has_slept_asks_once_the_folder_has_caught_up(ready):
+def test_standby_that_has_slept_asks_once_the_folder_has_caught_up(prepared):
     """STANDBY-3, STANDBY-4."""
-    ready.ask("One.")
-    ready.pass_ticks(6, ready.laptop)
-    lose_server(ready, 2)
-    assert not find_question(ready)
-    lose_server(ready)
-    assert "asleep or offline" in find_question(ready)
-    decide(ready)
-    assert serve_on_mini(ready) == ["One."]
+    prepared.ask("One.")
+    prepared.pass_ticks(6, prepared.laptop)
+    lose_server(prepared, 2)
+    assert not find_question(prepared)
+    lose_server(prepared)
+    assert "asleep or offline" in find_question(prepared)
+    decide(prepared)
+    assert serve_on_mini(prepared) == ["One."]
 
 
-def test_sleep_before_the_last_heartbeat_does_not_count(ready):
+def test_sleep_before_the_last_heartbeat_does_not_count(prepared):
     """STANDBY-3."""
-    ready.pass_ticks(6, ready.server, ready.laptop)
-    ready.pass_ticks(2)
-    ready.ask("One.")
-    lose_server(ready, 3)
-    assert serve_on_mini(ready) == ["One."]
+    prepared.pass_ticks(6, prepared.server, prepared.laptop)
+    prepared.pass_ticks(2)
+    prepared.ask("One.")
+    lose_server(prepared, 3)
+    assert serve_on_mini(prepared) == ["One."]
 
 
 def test_second_of_two_machines_asks(office):
@@ -191,57 +183,57 @@ def test_second_of_two_machines_asks(office):
     assert "no third machine" in find_question(office, office.laptop)
 
 
-def test_third_machine_that_wakes_ends_the_question_after_a_delay(ready):
+def test_third_machine_that_wakes_ends_the_question_after_a_delay(prepared):
     """STANDBY-3, STANDBY-4."""
-    ready.ask("One.")
-    ready.pass_ticks(4, ready.mini)
-    assert "no third machine" in find_question(ready)
-    lose_server(ready, 2)
-    assert find_question(ready)
-    lose_server(ready, 3)
-    assert serve_on_mini(ready) == ["One."]
-    assert not ready.list_approvals(ready.mini, "takeover")
+    prepared.ask("One.")
+    prepared.pass_ticks(4, prepared.mini)
+    assert "no third machine" in find_question(prepared)
+    lose_server(prepared, 2)
+    assert find_question(prepared)
+    lose_server(prepared, 3)
+    assert serve_on_mini(prepared) == ["One."]
+    assert not prepared.list_approvals(prepared.mini, "takeover")
 
 
-def test_standby_that_reconnects_waits_for_the_heartbeat_of_the_host(ready):
+def test_standby_that_reconnects_waits_for_the_heartbeat_of_the_host(prepared):
     """STANDBY-3: the third machine's heartbeat arrives first."""
-    ready.ask("One.")
-    ready.pass_ticks(5, ready.mini)
-    lose_server(ready, 2)
-    assert find_question(ready)
-    ready.pass_ticks(1)
-    assert not find_question(ready)
-    assert list_served(ready.server) == ["One."]
+    prepared.ask("One.")
+    prepared.pass_ticks(5, prepared.mini)
+    lose_server(prepared, 2)
+    assert find_question(prepared)
+    prepared.pass_ticks(1)
+    assert not find_question(prepared)
+    assert list_served(prepared.server) == ["One."]
 
 
-def test_heartbeat_from_before_the_partition_is_no_sign_of_contact(ready, monkeypatch):
+def test_heartbeat_from_before_the_partition_is_no_sign_of_contact(prepared, monkeypatch):
     """STANDBY-3: the standby reads it late, because it ticks less often than the host."""
-    ready.ask("One.")
+    prepared.ask("One.")
     monkeypatch.setattr(
         "peer.home.schedule.Schedule.compute_max_wait_ms", lambda *_: 5 * INTERVAL_MS
     )
-    ready.mini("tick")
-    ready.laptop("tick")
-    ready.offset_ms += 4 * INTERVAL_MS
-    ready.mini("tick")
-    assert "no third machine" in find_question(ready)
+    prepared.mini("tick")
+    prepared.laptop("tick")
+    prepared.offset_ms += 4 * INTERVAL_MS
+    prepared.mini("tick")
+    assert "no third machine" in find_question(prepared)
 
 
-def test_returning_host_does_not_take_the_agent_back_from_stale_files(ready):
+def test_returning_host_does_not_take_the_agent_back_from_stale_files(prepared):
     """STANDBY-3: the term and the third machine's heartbeat arrive before that of the new host."""
-    ready.ask("One.")
-    heartbeat = ready.laptop.share / "peers/mini/heartbeat.json"
+    prepared.ask("One.")
+    heartbeat = prepared.laptop.share / "peers/mini/heartbeat.json"
     stale = heartbeat.read_bytes()
-    lose_server(ready)
-    assert ready.find_host(ready.mini) == "mini"
-    ready.ask("Two.")
+    lose_server(prepared)
+    assert prepared.find_host(prepared.mini) == "mini"
+    prepared.ask("Two.")
     heartbeat.write_bytes(stale)
-    (ready.laptop.share / "peers/books/heartbeat.json").unlink()
-    ready.pass_ticks(3, ready.laptop, ready.server)
-    assert ready.find_host(ready.server) == "mini"
-    assert not ready.list_approvals(ready.server, "takeover")
-    ready.pass_ticks(2)
-    assert serve_on_mini(ready) == ["One.", "Two."]
+    (prepared.laptop.share / "peers/books/heartbeat.json").unlink()
+    prepared.pass_ticks(3, prepared.laptop, prepared.server)
+    assert prepared.find_host(prepared.server) == "mini"
+    assert not prepared.list_approvals(prepared.server, "takeover")
+    prepared.pass_ticks(2)
+    assert serve_on_mini(prepared) == ["One.", "Two."]
 
 
 def test_denial_holds_until_the_host_dies_again(office):

@@ -8,6 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from peer.agents.connections.states import SENDER_LOCK
+from peer.agents.identities import lock_agents
 from peer.agents.turns.store import TurnStore
 from peer.home import lock
 from peer.service.daemon.loop import DaemonLoop
@@ -64,45 +65,38 @@ def take_over(office: Office) -> None:
     assert has_agent(office.mini)
 
 
-@pytest.fixture
-def ready(office: Office) -> Office:
-    office.pretend_sandbox()
-    office.prepare()
-    return office
-
-
-def test_host_steps_down_as_soon_as_the_term_arrives(ready):
+def test_host_steps_down_as_soon_as_the_term_arrives(prepared):
     """STANDBY-6."""
-    take_over(ready)
-    [term] = ready.laptop.share.glob("charter/term.*")
-    hidden = term.rename(ready.laptop.base / term.name)
+    take_over(prepared)
+    [term] = prepared.laptop.share.glob("charter/term.*")
+    hidden = term.rename(prepared.laptop.base / term.name)
 
     def deliver_term() -> None:
-        assert has_agent(ready.server)
+        assert has_agent(prepared.server)
         hidden.rename(term)
 
-    serve(ready, ready.server, deliver_term)
-    assert not has_agent(ready.server)
+    serve(prepared, prepared.server, deliver_term)
+    assert not has_agent(prepared.server)
 
 
-def test_host_steps_down_as_soon_as_a_running_call_has_ended(ready):
+def test_host_steps_down_as_soon_as_a_running_call_has_ended(prepared):
     """STANDBY-6."""
-    take_over(ready)
-    [folder] = ready.server.home.glob("peers/books.*")
+    take_over(prepared)
+    [folder] = prepared.server.home.glob("peers/books.*")
     with ExitStack() as call:
         assert call.enter_context(lock.try_acquire(str(folder), SENDER_LOCK))
 
         def end_call() -> None:
-            assert has_agent(ready.server)
+            assert has_agent(prepared.server)
             call.close()
 
-        serve(ready, ready.server, end_call)
-    assert not has_agent(ready.server)
+        serve(prepared, prepared.server, end_call)
+    assert not has_agent(prepared.server)
 
 
-def test_message_for_the_agent_of_a_dead_host_starts_the_takeover(ready, monkeypatch):
+def test_message_for_the_agent_of_a_dead_host_starts_the_takeover(prepared, monkeypatch):
     """STANDBY-3."""
-    ready.pass_ticks(4, ready.laptop, ready.mini)
+    prepared.pass_ticks(4, prepared.laptop, prepared.mini)
     started = []
     monkeypatch.setattr(
         "peer.agents.runner.launcher.start_turn",
@@ -110,9 +104,20 @@ def test_message_for_the_agent_of_a_dead_host_starts_the_takeover(ready, monkeyp
     )
 
     def ask() -> None:
-        assert not has_agent(ready.mini)
-        ready.ask("One.")
+        assert not has_agent(prepared.mini)
+        prepared.ask("One.")
 
-    serve(ready, ready.mini, ask, lambda: ready.laptop("tick"))
+    serve(prepared, prepared.mini, ask, lambda: prepared.laptop("tick"))
     assert any(started)
-    assert list_served(ready.mini) == ["One."]
+    assert list_served(prepared.mini) == ["One."]
+
+
+def test_tick_does_not_wait_for_a_command_that_changes_the_agents(prepared, monkeypatch):
+    """STANDBY-6: the command may itself be waiting for an agent's lock that the service holds."""
+    take_over(prepared)
+    monkeypatch.setattr("peer.home.lock._MAX_ATTEMPTS", 2)
+    with prepared.server.open("server") as host, lock_agents(host):
+        assert "holds the lock" not in prepared.server("tick", "--json").stdout
+    assert has_agent(prepared.server)
+    prepared.server("tick")
+    assert not has_agent(prepared.server)
