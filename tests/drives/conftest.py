@@ -14,7 +14,7 @@ import pytest
 from tests.drives.mounts import Mounts
 
 if os.environ.get("DRIVES") != "all":
-    collect_ignore = ["test_cloud.py", "test_lab.py"]
+    collect_ignore = ["test_cloud.py", "test_lab.py", "test_standby.py"]
 
 
 @pytest.fixture

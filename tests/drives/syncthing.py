@@ -1,4 +1,4 @@
-"""Two Syncthing instances that synchronize two folders over 127.0.0.1, without discovery."""
+"""Syncthing instances that synchronize their folders over 127.0.0.1, without discovery."""
 
 from __future__ import annotations
 
@@ -6,11 +6,14 @@ import json
 import os
 import urllib.error
 import urllib.request
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests.drives.mounts import Mounts, require_program, run_command
 from tests.support.polling import wait_until
+from tests.support.processes import end_processes, find_processes
 from tests.support.servers.ports import reserve_port
 
 API_KEY = "only-for-this-test"
@@ -65,21 +68,41 @@ class Instance:
             return None
         return json.loads(text) if text.strip() else {}
 
-    def is_connected(self) -> bool:
-        """Return whether this instance is connected to the other one."""
+    def count_connections(self) -> int:
+        """Return the number of other instances to which this one is connected."""
         response = self.call_api("system/connections")
         if not isinstance(response, dict):
-            return False
-        return any(connection["connected"] for connection in response["connections"].values())
+            return 0
+        return sum(connection["connected"] for connection in response["connections"].values())
+
+    def start(self, mounts: Mounts) -> None:
+        """Start the instance's process, without waiting for it."""
+        mounts.start(
+            require_program("syncthing", "syncthing"),
+            f"--home={self.home}",
+            "--no-browser",
+            "--no-restart",
+            "--no-upgrade",
+            env={"HOME": str(self.home), "STNOUPGRADE": "1", "GOMAXPROCS": "1"},
+        )
+
+    def kill(self) -> None:
+        """End the instance's processes as a power cut does."""
+        end_processes(lambda: find_processes(f"--home={self.home}"))
+
+    def read_files(self) -> dict[Path, bytes]:
+        """Return the content of the folder's files."""
+        files = {}
+        for file in self.folder.rglob("*"):
+            with suppress(IsADirectoryError, FileNotFoundError):
+                files[file.relative_to(self.folder)] = file.read_bytes()
+        return files
 
 
-def start_pair(mounts: Mounts) -> tuple[Instance, Instance]:
-    """Start two instances and wait until they are connected."""
+def start_instances(mounts: Mounts, names: Sequence[str] = ("A", "B")) -> list[Instance]:
+    """Start an instance for each name, and wait until all are connected to each other."""
     executable = require_program("syncthing", "syncthing")
-    instances = (
-        _create_instance(mounts, executable, "A"),
-        _create_instance(mounts, executable, "B"),
-    )
+    instances = [_create_instance(mounts, executable, name) for name in names]
     for instance in instances:
         devices = "".join(
             f'<device id="{other.device}" name="{other.folder.name}" compression="never">'
@@ -96,36 +119,50 @@ def start_pair(mounts: Mounts) -> tuple[Instance, Instance]:
             key=API_KEY,
         )
         (instance.home / "config.xml").write_text(text)
-        mounts.start(
-            executable,
-            f"--home={instance.home}",
-            "--no-browser",
-            "--no-restart",
-            "--no-upgrade",
-            env={"HOME": str(instance.home), "STNOUPGRADE": "1", "GOMAXPROCS": "1"},
-        )
-    wait_until(
-        lambda: all(instance.is_connected() for instance in instances), "two connected instances"
-    )
+        instance.start(mounts)
+    wait_for_connections(instances)
     return instances
 
 
-def disconnect(instances: tuple[Instance, Instance]) -> None:
-    """Pause both instances and wait until they are disconnected."""
+def wait_for_connections(instances: Sequence[Instance]) -> None:
+    """Wait until each instance is connected to all the others."""
+    wait_until(
+        lambda: {instance.count_connections() for instance in instances},
+        "connected instances",
+        satisfies=lambda counts: counts == {len(instances) - 1},
+        timeout_s=120,
+    )
+
+
+def disconnect(instances: Sequence[Instance]) -> None:
+    """Cut each of some instances off from all others, and wait until that has happened."""
     for instance in instances:
         assert instance.call_api("system/pause", "POST") is not None
-    wait_until(lambda: not any(instance.is_connected() for instance in instances), "a partition")
+    wait_until(lambda: not any(each.count_connections() for each in instances), "a partition")
 
 
-def reconnect(instances: tuple[Instance, Instance]) -> None:
-    """Resume both instances and wait until they are connected."""
+def reconnect(instances: Sequence[Instance]) -> None:
+    """Resume all instances and wait until they are connected."""
     for instance in instances:
         assert instance.call_api("system/resume", "POST") is not None
-    wait_until(lambda: all(instance.is_connected() for instance in instances), "a connection")
+    wait_for_connections(instances)
 
 
-def list_conflicts(instances: tuple[Instance, Instance]) -> list[str]:
-    """Return the relative paths of the conflict copies in both folders."""
+def wait_for_sync(instances: Sequence[Instance]) -> None:
+    """Wait until the folders of some connected instances have the same files."""
+
+    def list_differences() -> list[Path]:
+        first, *others = (instance.read_files() for instance in instances)
+        paths = {path for other in others for path, _ in first.items() ^ other.items()}
+        for instance in instances if paths else ():
+            instance.call_api("db/scan?folder=net", "POST")
+        return sorted(paths)
+
+    wait_until(list_differences, satisfies=lambda paths: not paths, timeout_s=120, interval_s=0.5)
+
+
+def list_conflicts(instances: Sequence[Instance]) -> list[str]:
+    """Return the relative paths of the conflict copies in all folders."""
     return sorted(
         os.path.relpath(file, instance.folder)
         for instance in instances

@@ -17,7 +17,7 @@ from tests.drives.process_cluster import (
     run_delivery_scenario,
 )
 from tests.drives.servers import SshServer, start_sshd
-from tests.drives.syncthing import disconnect, list_conflicts, reconnect, start_pair
+from tests.drives.syncthing import disconnect, list_conflicts, reconnect, start_instances
 from tests.support.network import FIVE_PEERS
 from tests.support.polling import wait_until
 
@@ -29,7 +29,7 @@ def test_messages_are_delivered_over_syncthing(
     mounts: Mounts, tmp_path: Path, report: Report
 ) -> None:
     """Files arrive late and in any order."""
-    instances = start_pair(mounts)
+    instances = start_instances(mounts)
     report(
         run_delivery_scenario(
             ProcessCluster(tmp_path, [instance.folder for instance in instances], cache_delay_s=12)
@@ -41,7 +41,7 @@ def test_delivery_recovers_from_syncthing_partition_and_conflicts(
     mounts: Mounts, tmp_path: Path, report: Report
 ) -> None:
     """Both sides write during the partition, and one restores old heartbeats and receipts."""
-    instances = start_pair(mounts)
+    instances = start_instances(mounts)
     cluster = ProcessCluster(
         tmp_path, [instance.folder for instance in instances], cache_delay_s=12
     )

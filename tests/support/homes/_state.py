@@ -104,6 +104,12 @@ def get_problem_history(owner: ReadableHome) -> dict[str, bool]:
     return {problem.key: problem.resolved_at is not None for problem in rows}
 
 
+def list_problem_times(owner: ReadableHome, kind: str) -> list[int]:
+    """Return when each problem of a kind was opened, even if it is resolved."""
+    rows = _read_records(owner, Problem, "problem", "")
+    return [problem.since_ms for problem in rows if problem.kind == kind]
+
+
 def open_problem(
     owner: HomeOwner,
     subject: str,
