@@ -584,6 +584,16 @@ class StoppedCall:
 
 
 @record(kw_only=True)
+class StoppedReminder:
+    """An unfinished reminder: a `digest` that is the same on each machine, its time and `depth`."""
+
+    digest: ItemId
+    text: Text
+    due_at: Millis
+    depth: Count
+
+
+@record(kw_only=True)
 class Stopped:
     """The body with which a machine tells an agent that it has stopped running it.
 
@@ -592,6 +602,7 @@ class Stopped:
         has_worked: Whether it has had a turn or made a call since that term's `copy_at`.
         calls: The newest of those calls.
         inputs: The digests of the newest inputs of those turns.
+        reminders: The newest reminders that it has not finished.
     """
 
     kind: ClassVar[str] = "stopped"
@@ -599,6 +610,7 @@ class Stopped:
     has_worked: bool
     calls: Annotated[tuple[StoppedCall, ...], AtMost(limits.handled_ids_max)] = ()
     inputs: Annotated[tuple[ItemId, ...], AtMost(limits.handled_ids_max)] = ()
+    reminders: Annotated[tuple[StoppedReminder, ...], AtMost(limits.handled_ids_max)] = ()
 
 
 ControlAction = Literal[

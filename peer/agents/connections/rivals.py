@@ -19,6 +19,7 @@ from peer.agents.connections.doubt import describe_rival_call, extend_doubt
 from peer.agents.connections.states import hold_again, save_call
 from peer.agents.connections.store import CallStore
 from peer.agents.peers import iter_hosted_agents, open_host
+from peer.agents.routines.inheritance import inherit_reminders
 from peer.agents.turns.rivals import (
     AwaitedStop,
     RivalCall,
@@ -55,6 +56,8 @@ def receive_report(agent: LocalPeer, item: Item, audience: str) -> None:
     ]
     if audience != agent.address or len(awaited) == len(rivalry.awaited):
         return
+    known = {each for stop in rivalry.awaited if stop not in awaited for each in stop.reminders}
+    inherit_reminders(agent, [each for each in report.reminders if each.digest not in known])
     calls = (*rivalry.calls, *(RivalCall(machine=machine, call=call) for call in report.calls))
     inputs = (*rivalry.inputs, *report.inputs)
     newest = slice(-limits.handled_ids_max, None)

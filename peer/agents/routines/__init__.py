@@ -15,6 +15,7 @@ single time. Each *run* is a cause of the kind `routine`, and is either a *slot*
     conditions  Run a condition in such a process.
     files       Collect a folder's new files in such a process.
     reminders   The routines and reminders that an agent sets itself.
+    inheritance Pass the reminders of a replaced host to the new one.
     approvals   The owner's decision about those, and the notices to the owner.
     status      The next time and the problem of each routine.
 

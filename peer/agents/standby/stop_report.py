@@ -18,6 +18,7 @@ from peer.agents.definition.config import load_agent_config
 from peer.agents.peers import find_owner
 from peer.agents.replication.copies import load_description
 from peer.agents.replication.status import MAX_FILE_BYTES
+from peer.agents.routines.inheritance import export_reminders
 from peer.agents.snapshots.transfer import export_files
 from peer.agents.standby_record import Standby, save_standby
 from peer.agents.turns.causes import get_text
@@ -61,9 +62,17 @@ def report_stop(host: LocalPeer, agent: LocalPeer, member: Member) -> None:
         if call.outcome in ("done", "unknown")
     ]
     has_files = any(turn.changes for turn in turns) or _has_unsent_files(agent)
-    text = _format_note(host, agent, member, calls, since_ms, has_files=has_files)
+    reminders, unsent = export_reminders(agent)
+    losses = [
+        f"This reminder is not set on {member.host}:\n{_quote(reminder.text)}"
+        for reminder in unsent
+        if reminder.added_at >= since_ms
+    ]
+    losses += _list_undelivered(agent, since_ms)
+    text = _format_note(host, agent, member, calls, losses, has_files=has_files)
+    report = replace(_build_report(member, turns, calls), reminders=reminders)
     with host.home.transaction():
-        send_update(host, agent.address, _build_report(member, turns, calls))
+        send_update(host, agent.address, report)
         if text:
             _notify_owner(host, find_owner(agent), text)
         host.home.state.put(reported_term, stamp)
@@ -119,7 +128,7 @@ def _format_note(
     agent: LocalPeer,
     member: Member,
     calls: Sequence[StoredCall],
-    since_ms: int,
+    losses: Sequence[str],
     *,
     has_files: bool,
 ) -> str:
@@ -128,7 +137,7 @@ def _format_note(
     if calls:
         lines = [f"It has made {format_count(len(calls), 'call')} that {member.host} may not know:"]
         sections.append("\n".join([*lines, *(_format_call(agent, call) for call in calls)]))
-    sections += _list_undelivered(agent, since_ms)
+    sections += losses
     if not (sections or has_files):
         return ""
     directory = load_agent_config(agent.home).directory
@@ -156,10 +165,14 @@ def _list_undelivered(agent: LocalPeer, since_ms: int) -> list[str]:
     """Quote the messages without a receipt that are in no copy, so that no key will send them."""
     return [
         f"This {message.kind} may not have reached {agent.short_name(message.audience)}:\n"
-        + "\n".join(f"> {line}" for line in get_text(message).splitlines())
+        + _quote(get_text(message))
         for message in agent.home.messages.list_unacknowledged()
         if message.kind in (Answer.kind, Note.kind, Question.kind) and message.stored_at >= since_ms
     ]
+
+
+def _quote(text: str) -> str:
+    return "\n".join(f"> {line}" for line in text.splitlines())
 
 
 def _notify_owner(host: LocalPeer, owner: str, text: str) -> None:

@@ -25,11 +25,13 @@ class AwaitedStop:
     Attributes:
         term: The term that has replaced it. A report for an earlier one is about another stop.
         is_asked: Whether it has kept a rule from covering a call, so that the owner is asked.
+        reminders: The digests of the reminders in the copy from which the agent has continued.
     """
 
     machine: wire.PeerName
     term: wire.Count
     is_asked: bool = False
+    reminders: tuple[wire.ItemId, ...] = ()
 
 
 @record(kw_only=True)
@@ -77,7 +79,9 @@ def add_rivals(home: Home, machines: Collection[str], term: int) -> None:
     """Record the machines that may not know of a new term."""
     rivalry = load_rivalry(home)
     kept = [stop for stop in rivalry.awaited if stop.machine not in machines]
-    added = [AwaitedStop(machine=machine, term=term) for machine in sorted(machines)]
+    rows = home.db.read("SELECT name, added_at FROM routine WHERE set_by = 'agent'")
+    known = tuple(compute_reminder_digest(name, added_at) for name, added_at in rows)
+    added = [AwaitedStop(machine=name, term=term, reminders=known) for name in sorted(machines)]
     save_rivalry(home, replace(rivalry, awaited=(*kept, *added)))
     save_rivals(home, {*list_rivals(home), *machines})
 
@@ -85,3 +89,8 @@ def add_rivals(home: Home, machines: Collection[str], term: int) -> None:
 def compute_digest(*parts: str) -> str:
     """Return the name of a call or of an input in a report, which is the same on each machine."""
     return canonical.encode_base32(sha256(json.dumps(parts).encode()).digest()[:16])
+
+
+def compute_reminder_digest(name: str, added_at: int) -> str:
+    """Return the name of a reminder in a report. Two machines may use the same `name` for two."""
+    return compute_digest("reminder", name, str(added_at))
