@@ -6,7 +6,8 @@
     python -m tests.simulation replay SEED|FILE [--minimise]
 
 `soak` runs consecutive seeds on all cores and saves the failing ones as files for `replay`. Each
-command exits with 1 if an invariant was violated.
+command exits with 1 if an invariant was violated. The scenario `standbys` has only `run` and
+`soak`, which use one core and save no files.
 """
 
 from __future__ import annotations

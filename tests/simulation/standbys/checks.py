@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from peer import Peer
-from peer.agents.standby.readiness import list_problems
 from peer.agents.standby_record import find_live_standby
+from peer.agents.standby_status import list_problems
 from peer.agents.turns.limits import find_obstacle
 from peer.trust.governance.authorization import get_authorization
 from tests.simulation.standbys.owner import Owner
@@ -66,7 +66,8 @@ def _check_view(world: World, machine: Machine, host: Machine) -> Iterator[Findi
             yield "one agent", f"{machine.name} does not see it on {host.name}"
         elif machine not in (host, world.laptop):
             standby = find_live_standby(peer, member)
-            for problem in list_problems(standby) if standby else ["it is no standby"]:
+            problems = list_problems(standby) if standby else ["no standby"]
+            for problem in problems:
                 yield "ready standby", f"{machine.name}: {problem}"
 
 

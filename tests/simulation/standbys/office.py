@@ -51,6 +51,7 @@ _STAND_INS: dict[str, object] = {
     "peer.agents.runner.launcher.start_turn": lambda *_: None,
     "peer.agents.definition.config.AgentConfig.has_sandbox": property(lambda _: True),
     "peer.agents.standby.readiness.check_runner": lambda *_: (),
+    "peer.agents.standby.readiness.is_scheduled": lambda *_: True,
 }
 
 

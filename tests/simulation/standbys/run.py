@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import traceback
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 from unittest.mock import patch
 
 from peer.agents.moving.restore import restore_agent
 from peer.agents.standby.step_down import step_down
-from peer.agents.standby_record import find_standby
 from peer.trust.governance.authorization import get_authorization
 from tests.simulation.standbys.checks import check_end, check_takeover
 from tests.simulation.standbys.faults import Faults
@@ -104,8 +103,8 @@ class _Run:
     def _take_over(self, host: Any, *arguments: Any, **options: Any) -> Any:
         world, owner = self._world, self._owner
         is_approved = owner.has_approved_takeover
-        member, standby = get_authorization(host).find_member(AGENT), find_standby(host, AGENT)
-        assert member is not None and standby is not None
+        member = get_authorization(host).find_member(AGENT)
+        assert member is not None
         if member.host != host.name:  # Otherwise it completes one that was killed.
             for finding in check_takeover(world, self._faults.stopped_by, is_approved=is_approved):
                 world.report(*finding)
@@ -113,7 +112,8 @@ class _Run:
         owner.has_approved_takeover = False
         manner = "approved" if is_approved else "unasked"
         world.log("takeover", f"by {world.current.name}, {manner}")
-        world.record.counts[f"{manner} takeover"] += 1
+        counts = world.record.counts
+        counts.update({f"{manner} takeover": 1, "repeated takeover": counts["takeover"] > 1})
         return result
 
     def _step_down(self, *arguments: Any, **options: Any) -> bool:
@@ -132,7 +132,7 @@ class _Run:
             self._world.record.counts[f"killed {name}"] += machine.is_killed
 
 
-def run_seeds(seeds: Iterable[int]) -> Iterator[Record]:
+def run_seeds(seeds: Iterable[int]) -> Generator[Record]:
     """Yield the record of each seed. An exception in the product is a violation too."""
     with open_office() as office:
         for seed in seeds:

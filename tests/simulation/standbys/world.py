@@ -225,11 +225,11 @@ class World:
             sleep=lambda seconds: self.pass_time(max(round(seconds * 1000), _MIN_WAIT_MS)),
             process_time=time.process_time,
         )
-        entropy = SimpleNamespace(urandom=lambda size: self.current.entropy.random_bytes(size))
+        entropy = SimpleNamespace(urandom=self._draw_bytes)
         replacements: dict[str, object] = {
             "peer.home.clock.time": clocks,
             "peer.home.clock.os": entropy,
-            "peer.home.clock.read_boot_id": lambda: self.current.clock.boot_id(),
+            "peer.home.clock.read_boot_id": self._read_boot_id,
             "peer.home.storage.database.Database.transaction": self._wrap_transaction(),
             **{f"os.{name}": self._wrap_file_change(name) for name in _FILE_CHANGES},
         }
@@ -239,6 +239,12 @@ class World:
             for target, replacement in replacements.items():
                 stack.enter_context(patch(target, replacement))
             yield
+
+    def _draw_bytes(self, size: int) -> bytes:
+        return self.current.entropy.random_bytes(size)
+
+    def _read_boot_id(self) -> str:
+        return self.current.clock.boot_id()
 
     def _wrap_transaction(self) -> Callable[..., AbstractContextManager[None]]:
         original = Database.transaction

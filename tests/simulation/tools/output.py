@@ -22,7 +22,8 @@ def format_catalog() -> Iterator[str]:
     catalog = {
         "scenarios": {
             name: scenario.load_scenario(name).description for name in scenario.list_scenarios()
-        },
+        }
+        | {"standbys": "An agent moves between two machines that die, sleep and are cut off."},
         "faults": {name: describe(fault) for name, fault in faults.load_faults().items()},
         "checkers": {name: describe(checker) for name, checker in checkers.load_checkers().items()},
     }
