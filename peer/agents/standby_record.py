@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.storage.paths import get_home_root, get_identity_dir
 from peer.trust.approvals.kinds import request_rule_update
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import wire
@@ -93,10 +95,27 @@ def list_spared_agents(host: LocalPeer) -> list[Member]:
     return [member for member in members if member.spare and member.spare.host == host.name]
 
 
+def list_departed_agents(host: LocalPeer) -> list[Member]:
+    """Return the agents that have a term, and a database on a machine that is not their host."""
+    roster = get_authorization(host).roster
+    members = roster.members if roster else ()
+    elsewhere = [member for member in members if member.host not in ("", host.name) and member.term]
+    if not (elsewhere and host.folder):
+        return []
+    folders = list_agent_folders(host.folder)
+    home, network = get_home_root(host.folder), host.identity.network
+    return [
+        member
+        for member in elsewhere
+        if get_identity_dir(home, "peers", host.full_address(member.name), network) in folders
+    ]
+
+
 def is_review_due(peer: LocalPeer) -> bool:
-    """Return whether a peer is a standby, or must become one."""
+    """Return whether a peer is a standby, must become one, or may owe a stop report."""
     has_record = bool(peer.home.state.list_suffixes(state_keys.STANDBY))
-    return peer.folder is not None and (has_record or bool(list_spared_agents(peer)))
+    is_due = has_record or list_spared_agents(peer) or list_departed_agents(peer)
+    return peer.folder is not None and bool(is_due)
 
 
 def find_live_standby(host: LocalPeer, member: Member) -> Standby | None:

@@ -23,11 +23,12 @@ from peer.agents.standby import evidence
 from peer.agents.standby.approval import build_takeover
 from peer.agents.standby.listing import is_promoted_by_removal, review_listing
 from peer.agents.standby.readiness import check_standby, review_plan
-from peer.agents.standby.step_down import must_step_down, step_down
+from peer.agents.standby.step_down import must_step_down, report_retired_key, step_down
 from peer.agents.standby.stop_report import report_unused_term
 from peer.agents.standby_record import (
     Standby,
     find_standby,
+    list_departed_agents,
     list_spared_agents,
     list_standbys,
     save_standby,
@@ -48,7 +49,7 @@ def review_standbys(host: LocalPeer) -> list[str]:
         ShareUnavailableError: The shared folder cannot be reached now.
     """
     errors = []
-    names = [member.name for member in list_spared_agents(host)]
+    names = [member.name for member in (*list_spared_agents(host), *list_departed_agents(host))]
     names += (standby.name for standby in list_standbys(host))
     for name in dict.fromkeys(names):
         if identities.are_agents_locked(host):  # The command may wait for a lock of this process.
@@ -69,6 +70,7 @@ def _review_agent(host: LocalPeer, name: str) -> None:
     if member is None or (must_step_down(host, member) and not step_down(host, member)):
         return
     if (stored := find_standby(host, name)) is None:
+        report_retired_key(host, member)
         return
     if identities.get_agent_folder(host, name) in list_agent_folders(host.folder):
         identities.forget_standby(host, name)  # A kill has interrupted the end of a move.

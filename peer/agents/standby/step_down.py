@@ -24,8 +24,10 @@ from peer.home import lock
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.storage.paths import read_identity
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
+from peer.trust.governance.terms import find_term
 from soma_protocol.governance.documents import Member
 
 
@@ -48,12 +50,7 @@ def step_down(host: LocalPeer, member: Member) -> bool:
             return True
         agent = open_hosted_agent(host, folder)
         with closing(agent.home), lock.try_acquire(folder) as is_acquired:
-            if not is_acquired:
-                return False
-            refresh_documents(agent)  # Once it has the term, its turn ends and it sends no call.
-            end_dead_turn(agent)
-            own_view = get_authorization(agent).find_member(member.name)
-            if is_at_work(agent) or identities.get_key_state(own_view, folder) == "active":
+            if not (is_acquired and _stop_work(agent, folder)):
                 return False
             report_stop(host, agent, member)
             standby = _build_record(host, agent, member)
@@ -62,6 +59,41 @@ def step_down(host: LocalPeer, member: Member) -> bool:
                 save_standby(host, standby)
         identities.clear_identity(host, member.name)
     return True
+
+
+def report_retired_key(host: LocalPeer, member: Member) -> None:
+    """Report the stop of an agent whose key here was replaced before this machine saw the term.
+
+    Raises:
+        SomaError: The home or the shared folder cannot be used.
+    """
+    folder = identities.get_agent_folder(host, member.name)
+    if folder not in list_agent_folders(host.folder):
+        return
+    key = read_identity(folder).key
+    term = find_term(host.home, member.keys[-1].key)
+    retired = (entry for entry in member.keys if entry.state == "retired")
+    own_terms = [entry.term or 0 for entry in retired if entry.key == key]
+    # Only the term that has replaced this key tells from which copy the agent has continued.
+    if not (term and own_terms == [term.number - 1] and term.number == member.term):
+        return
+    agent = open_hosted_agent(host, folder)
+    with closing(agent.home), lock.try_acquire(folder) as is_acquired:
+        if is_acquired and _stop_work(agent, folder):
+            report_stop(host, agent, member)
+
+
+def _stop_work(agent: LocalPeer, folder: str) -> bool:
+    """Tell an agent that its key is replaced, and return whether all its processes have ended."""
+    if _is_active(agent, folder):
+        refresh_documents(agent)  # Once it has the term, its turn ends and it sends no call.
+    end_dead_turn(agent)
+    return not (is_at_work(agent) or _is_active(agent, folder))
+
+
+def _is_active(agent: LocalPeer, folder: str) -> bool:
+    member = get_authorization(agent).find_member(agent.name)
+    return identities.get_key_state(member, folder) == "active"
 
 
 def _build_record(host: LocalPeer, agent: LocalPeer, member: Member) -> Standby:

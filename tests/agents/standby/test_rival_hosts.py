@@ -300,3 +300,20 @@ def test_rival_outlasts_a_move_to_a_third_machine_and_reports_there(prepared):
     office.pass_ticks(2)
     assert "HAS MADE" in list_calls(office, laptop)["A"][1]
     assert refund_order(office, "C", laptop) == ["A", "C"]
+
+
+def test_old_host_reports_although_another_machine_has_become_the_standby(prepared):
+    """STANDBY-6."""
+    office, laptop, mini = prepared, prepared.laptop, prepared.mini
+    ask_refund(office, "A")
+    with cut_off(office, office.server):
+        serve(office, office.server)
+        take_over(office)
+        serve(office)
+        laptop("tick")
+        laptop("agent", "move", "books", str(laptop.base / "books"), "--standby", "--yes")
+        office.pass_ticks(2, laptop, mini)
+    office.pass_ticks(3)
+    assert "HAS MADE" in list_calls(office)["A"][1]
+    assert len([note for note in list_notes(office) if "server has stopped" in note]) == 1
+    assert refund_order(office, "B") == ["A", "B"]
