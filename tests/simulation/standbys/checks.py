@@ -12,6 +12,7 @@ from peer.trust.governance.authorization import get_authorization
 from tests.simulation.standbys.owner import Owner
 from tests.simulation.standbys.shop import Shop
 from tests.simulation.standbys.world import AGENT, INTERVAL_MS, Machine, World
+from tests.support import homes
 
 Finding = tuple[str, str]  # An invariant, and its violation.
 
@@ -45,18 +46,18 @@ def _check_machines(world: World, owner: Owner) -> Iterator[Finding]:
     with world.inspect(host, host.agent_folder) as agent:
         if obstacle := find_obstacle(agent):
             yield "one agent", f"it takes no turns on {host.name}: {obstacle}"
-        problems = [(AGENT, problem) for problem in agent.home.problems.list_open()]
+        problems = [(AGENT, problem) for problem in homes.list_problems(agent)]
     for call in owner.list_open_calls(host):
         yield "open call", f"that for order {call.call.data} is {call.state}: {call.reason}"
     for machine in world.machines:
         yield from _check_view(world, machine, host)
         with world.inspect(machine) as peer:
-            problems += ((machine.name, problem) for problem in peer.home.problems.list_open())
+            problems += ((machine.name, problem) for problem in homes.list_problems(peer))
         for approval in owner.list_approvals(machine):
             yield "open approval", f"{machine.name} still asks: {approval.summary}"
     for name, problem in problems:
         if problem.severity == "critical":
-            yield "critical problem", f"{name}: {problem.text}"
+            yield "critical problem", f"{name}: {problem.text!r}"
 
 
 def _check_view(world: World, machine: Machine, host: Machine) -> Iterator[Finding]:

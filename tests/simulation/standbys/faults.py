@@ -13,7 +13,7 @@ from soma_protocol.errors import ShareUnavailableError
 from tests.simulation.simulator.drive import Lag, walk_files
 from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.standbys.owner import Owner
-from tests.simulation.standbys.world import AGENT, INTERVAL_MS, Machine, World
+from tests.simulation.standbys.world import AGENT, Machine, World
 
 Fault = Callable[[SeededRng], None]
 _MAX_LAGS_MS = (0, 20_000, 200_000)  # 0 is a NAS.
@@ -78,6 +78,9 @@ class Faults:
             partial(self._move, standby),
             partial(self._stop, host),
         ]
+        if self._round == 1 and rng.fork("stop").roll_permille(120):  # It needs a steady network.
+            self._stop(host, rng)
+            return
         takeovers: list[Fault] = [partial(fault, host) for fault in (self._turn_off, self._cut_off)]
         rng.choice(takeovers if is_calm and rng.roll_permille(500) else choices)(rng)
 
@@ -168,12 +171,8 @@ class Faults:
     def _stop(self, host: Machine, rng: SeededRng) -> None:
         """Halt or pause the agent, and take its host away once all machines know of that."""
         world = self._world
-        is_steady = all(
-            machine.is_healthy and world.now_ms - machine.returned_at > 2 * INTERVAL_MS
-            for machine in world.machines
-        )
         is_busy = self._is_stopping or self._owner.move_target
-        if is_busy or not is_steady or world.list_hosts() != [host]:
+        if is_busy or not world.is_steady or world.list_hosts() != [host]:
             return
         if rng.roll_permille(500):
             kind, machine, scope = "halt", world.laptop, rng.choice([[], [AGENT], [host.name]])

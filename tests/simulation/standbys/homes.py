@@ -12,11 +12,13 @@ from threading import current_thread, main_thread
 from unittest.mock import patch
 
 from peer.home.storage import Home, open_home
+from peer.home.storage.database import Database
 
 
 class _PooledHome(Home):
     pool: HomePool
     generation: int
+    path: str
 
     def close(self) -> None:
         self.pool.release(self)
@@ -43,20 +45,20 @@ class HomePool:
             return open_home(path)
         if self._idle[path]:
             return self._idle[path].pop()
-        home = _PooledHome(open_home(path).db)
-        home.pool, home.generation = self, self._generation
+        home = _PooledHome(Database(path))
+        home.pool, home.generation, home.path = self, self._generation, path
         return home
 
     def release(self, home: _PooledHome) -> None:
         """Take a home back, or close it if the pool has been cleared since it was opened."""
         if home.generation != self._generation:
-            home.db.close()
-        elif home not in self._idle[home.db.path]:
-            self._idle[home.db.path].append(home)
+            Home.close(home)
+        elif home not in self._idle[home.path]:
+            self._idle[home.path].append(home)
 
     def clear(self) -> None:
         """Close all homes, because a database is about to be removed or a process has died."""
         self._generation += 1
         while self._idle:
             for home in self._idle.popitem()[1]:
-                home.db.close()
+                Home.close(home)

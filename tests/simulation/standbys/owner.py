@@ -7,12 +7,13 @@ doubled call is the product's.
 from __future__ import annotations
 
 from peer.agents.connections.states import compute_approval_id
-from peer.agents.connections.store import CALL, CallStore, StoredCall
+from peer.agents.connections.store import CALL, StoredCall
 from peer.trust.approvals.decisions import list_decidable
 from peer.trust.approvals.kinds import REMOTE_KIND, RIVAL_KIND, TAKEOVER_KIND
 from peer.trust.approvals.store import Approval
 from tests.simulation.standbys.shop import Shop
 from tests.simulation.standbys.world import AGENT, Machine, World
+from tests.support import homes
 
 
 def _get_kind(approval: Approval) -> str:
@@ -95,7 +96,7 @@ class Owner:
     def list_open_calls(self, host: Machine) -> list[StoredCall]:
         """Return the unfinished calls of the agent on a machine that has it."""
         with self._world.inspect(host, host.agent_folder) as agent:
-            return agent.home[CallStore].list_open()
+            return homes.list_open_calls(agent)
 
     def move_agent(self, machine: Machine) -> None:
         """Move the agent to its standby, and remember to repeat a command that fails."""

@@ -50,6 +50,8 @@ class _Run:
     def _run_faulty_round(self, number: int) -> None:
         world, rng = self._world, self._world.rng.fork("round", number)
         self._faults.end_due()
+        if world.is_steady:  # An unused approval has ended with the host's silence.
+            self._owner.has_approved_takeover = False
         self._faults.inject(rng.fork("fault"))
         running = [machine for machine in world.machines if machine.state == "up"]
         if running:
@@ -108,13 +110,18 @@ class _Run:
         if member.host != host.name:  # Otherwise it completes one that was killed.
             for finding in check_takeover(world, self._faults.stopped_by, is_approved=is_approved):
                 world.report(*finding)
-        result = self._risk_kill("takeover", lambda: restore_agent(host, *arguments, **options))
-        owner.has_approved_takeover = False
-        manner = "approved" if is_approved else "unasked"
+        try:
+            return self._risk_kill("takeover", lambda: restore_agent(host, *arguments, **options))
+        finally:
+            if world.current.agent_folder:  # A kill may have come after the last needed step.
+                owner.has_approved_takeover = False
+                self._count_takeover("approved" if is_approved else "unasked")
+
+    def _count_takeover(self, manner: str) -> None:
+        world = self._world
         world.log("takeover", f"by {world.current.name}, {manner}")
         counts = world.record.counts
         counts.update({f"{manner} takeover": 1, "repeated takeover": counts["takeover"] > 1})
-        return result
 
     def _step_down(self, *arguments: Any, **options: Any) -> bool:
         is_done = self._risk_kill("step down", lambda: step_down(*arguments, **options))

@@ -109,7 +109,7 @@ class Shop:
         if may_check(agent) and (connection := find_connection(agent, "mail")):
             poll_mailbox(agent, connection, self._mailbox, "orders")
         if list_due_calls(agent):
-            with lock.hold_lock(agent.folder, SENDER_LOCK):
+            with lock.hold_lock(agent.folder or "", SENDER_LOCK):
                 send_approved_calls(agent, opener)
             tick_agent(agent)
         take_turn = partial(run_turn_in_process, agent, self._take_turn, Peer.from_local, opener)
@@ -121,7 +121,7 @@ class Shop:
         if count:
             tick_agent(agent)
 
-    def _take_turn(self, turn: Turn[Peer]) -> str:
+    def _take_turn(self, turn: Turn) -> str:
         texts = [message.text for message in (*turn.messages, *turn.open_questions)]
         texts += (cause.text for cause in turn.briefing.causes)
         requests = sorted({*_REQUEST.findall("\n".join(texts))})

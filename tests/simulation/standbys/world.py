@@ -133,6 +133,14 @@ class World:
         """The machine whose process is running."""
         return self._running[-1]
 
+    @property
+    def is_steady(self) -> bool:
+        """Whether all machines are healthy, and have had the time to hear from each other."""
+        return all(
+            machine.is_healthy and self.now_ms - machine.returned_at > 2 * INTERVAL_MS
+            for machine in self.machines
+        )
+
     def list_hosts(self) -> list[Machine]:
         """Return the machines that have the agent, whether or not they are running."""
         return [machine for machine in self.machines if machine.agent_folder]
