@@ -28,11 +28,12 @@ from peer.trust.approvals.kinds import (
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.terms import find_term
-from soma_protocol import wire
+from soma_protocol import DAY_MS, wire
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import Member
 from soma_protocol.records import record
 
+_RECENT_MS = 7 * DAY_MS
 _MAX_PROBLEMS = 8
 _MAX_PROBLEM_CHARS = 500
 _UNCHECKED = "it has not reported a check yet; run `peer tick`"
@@ -60,7 +61,8 @@ class StandbyStatus(JsonModel):
         move_command: The command with which it takes over at once.
         is_asking: Whether it has asked for a takeover during the host's present silence.
         approval: The ID of that approval while it is open, or "".
-        replaced_at: When the agent's host took it over with a spare key, or None.
+        replaced_at: When the agent's host took it over with a spare key, or None unless that was
+            within the last week.
     """
 
     machine: str
@@ -146,6 +148,7 @@ def describe_standby(host: LocalPeer, member: Member) -> StandbyStatus | None:
     problems = [absence] if absence else problems
     directory = quote_argument(report.directory) if report else "DIR"
     term = find_term(host.home, member.keys[-1].key) if spare and member.term else None
+    is_recent = term is not None and host.clock.wall_ms() - term.at < _RECENT_MS
     return StandbyStatus(
         machine=machine,
         is_ready=not problems,
@@ -155,7 +158,7 @@ def describe_standby(host: LocalPeer, member: Member) -> StandbyStatus | None:
         move_command=f"peer agent move {member.name} {directory}",
         is_asking=bool(report and report.is_asking),
         approval=_find_approval(host, member.name),
-        replaced_at=format_timestamp(term.at) if term else None,
+        replaced_at=format_timestamp(term.at) if term and is_recent else None,
     )
 
 

@@ -357,7 +357,7 @@ def describe_revoked_key(peer: LocalPeer) -> tuple[str, str] | None:
         return None
     if state == "spare":
         problem = f"{peer.name} continues on {member.host}"
-        return problem, "this machine becomes its standby once no turn runs; see `peer status`"
+        return problem, "this machine becomes its standby once no turn runs"
     if member.active and member.host:
         problem = f"{peer.name} has moved to {member.host}"
         return problem, f"delete its old key and secrets with `peer agent remove {peer.name}`"

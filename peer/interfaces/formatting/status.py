@@ -211,13 +211,16 @@ def _format_missing_copies(agents: Sequence[AgentSummary]) -> Iterator[str]:
 
 
 def _format_standbys(agents: Sequence[AgentSummary]) -> Iterator[str]:
-    """Yield a line for each standby's ready agents, and for its others."""
+    """Yield a line for each standby's ready agents, for its others, and for recent takeovers."""
     groups = defaultdict(list)
     for agent in agents:
         if standby := agent.standby:
             state = "ready" if standby.is_ready else "not ready"
             groups[f"{standby.machine} is {state}"].append(agent.name)
     yield from (f"{state} for {', '.join(names)}" for state, names in groups.items())
+    moved = [agent for agent in agents if agent.standby and agent.standby.replaced_at]
+    if names := [agent.name for agent in moved if not agent.rival_hosts]:  # Those have an item.
+        yield f"{', '.join(names)} taken over; to move back: `peer agent show {names[0]}`"
 
 
 def _format_agents(agents: Sequence[AgentSummary], columns: int | None, limit: int) -> list[str]:
@@ -241,12 +244,8 @@ def _format_agents(agents: Sequence[AgentSummary], columns: int | None, limit: i
     return [*(truncate_line(f"  {line}", columns) for line in lines), ""]
 
 
-def _list_remarks(agent: AgentSummary) -> Iterator[str]:
-    yield format_request_counts(agent)
-    if agent.stalled_routines:
-        yield "a routine cannot run"
-    if agent.standby and agent.standby.replaced_at:
-        yield f"taken over by {agent.machine}"
+def _list_remarks(agent: AgentSummary) -> tuple[str, str]:
+    return format_request_counts(agent), "a routine cannot run" if agent.stalled_routines else ""
 
 
 def describe_obstacle(agent: AgentSummary) -> str:

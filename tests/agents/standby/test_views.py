@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from peer.agents.oversight.troubles import list_troubles
 from tests.support.agent_machines import Machine
 from tests.support.browser import NEEDS_BROWSER, serve_without_ticks
-from tests.support.standbys import read_standby
+from tests.support.standbys import change_definition, read_standby
 
 pytestmark = pytest.mark.integration
 
@@ -65,6 +66,26 @@ def test_all_machines_show_a_ready_standby_until_it_is_silent(office):
         assert "not responding" in read_items(machine)["standby"]["text"]
 
 
+def test_stewards_machine_is_shown_as_a_standby_until_it_is_silent(office):
+    office.prepare(office.laptop)
+    office.pass_ticks(1)
+    assert read_standby(office.server)["is_ready"]
+    office.pass_ticks(8, office.server, office.mini)
+    assert not read_standby(office.server)["is_responding"]
+
+
+def test_lead_is_told_that_a_standby_continues_a_dead_agent(office):
+    office.prepare()
+    office.mini.add_agent("boss", "--lead")
+    office.laptop("member", "admit", "boss")
+    office.pass_ticks(1)
+    office.pass_ticks(10, office.laptop, office.mini)
+    with office.mini.open("mini") as host:
+        [text] = [each.text for each in list_troubles(host, "boss") if each.key == "dead/books"]
+    assert "Its standby mini continues its work" in text
+    assert read_items(office.laptop)["offline_agent"]["remedy"].startswith("mini takes over books")
+
+
 def test_remedy_for_a_dead_host_is_the_approval_and_no_move(office):
     office.prepare()
     office.ask("One.")
@@ -77,6 +98,10 @@ def test_remedy_for_a_dead_host_is_the_approval_and_no_move(office):
 
 
 def test_status_shows_a_takeover_and_the_old_host_becomes_a_ready_standby(office):
+    for machine in (office.server, office.mini):
+        machine.env = {**machine.env, "HOME": str(machine.base / "user")}
+        (machine.base / "user/out").mkdir(parents=True)
+    change_definition(office, lambda text: 'write = ["~/out"]\n' + text)
     office.pretend_sandbox()
     office.prepare()
     take_over(office)
@@ -94,6 +119,7 @@ def test_status_shows_a_takeover_and_the_old_host_becomes_a_ready_standby(office
         assert (standby["machine"], standby["problems"]) == ("server", [])
         assert standby["move_command"] == f"peer agent move books {office.directory}"
         assert not {"taken_over", "moved_agent", "revoked_key"} & read_items(machine).keys()
+        assert "books taken over; to move back" in machine("status").stdout
     rules = office.laptop("approve", "--all", "--json").json
     assert [rule["from"] for rule in rules if "/refunds" in rule["text"]] == ["mini"]
 

@@ -100,7 +100,8 @@ def _format_agent(agent: AgentSummary, details: Row) -> Iterator[str]:
 
 def _format_standby(agent: AgentSummary) -> Iterator[str]:
     if standby := agent.standby:
-        yield f"  standby: {standby.machine}, {'ready' if standby.is_ready else 'not ready'}"
+        state = "ready" if standby.is_ready else "not ready; on that machine:"
+        yield f"  standby: {standby.machine}, {state}"
         for problem in standby.problems:
             yield from _format_line(problem, "    ! ")
         if standby.replaced_at:
