@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.agents.admission import find_admitter
 from peer.agents.connections.login_store import has_login, list_missing_logins
 from peer.agents.moving.plan import MovePlan, plan_move
 from peer.agents.replication.receive import receive_copies
@@ -72,7 +73,7 @@ def prepare_takeover(
         "admitted": added.admit_command is None,
         "admit_command": added.admit_command,
     }
-    output.print_committed(invocation, value, lambda: _format_result(value))
+    output.print_committed(invocation, value, lambda: _format_result(value, find_admitter(host)))
 
 
 def _list_servers(agent: LocalPeer, plan: MovePlan) -> Iterator[str]:
@@ -83,7 +84,7 @@ def _list_servers(agent: LocalPeer, plan: MovePlan) -> Iterator[str]:
             yield f"if {server.name} needs a login, run `{command}` on this machine too"
 
 
-def _format_result(value: Row) -> Iterator[str]:
+def _format_result(value: Row, admitter: str) -> Iterator[str]:
     name, machine = output.bold(value["name"]), value["standby"]
     if value["is_ready"]:
         yield f"{machine} is ready to take over {name} from {value['host']}"
@@ -95,6 +96,9 @@ def _format_result(value: Row) -> Iterator[str]:
     else:
         yield f"{machine} is ready to take over {name} once its spare key is listed"
     if value["admit_command"]:
-        yield "the machine with the steward's key lists the spare by itself, or else run there:"
+        if admitter:
+            yield f"{admitter} lists the spare key at its next tick; if it cannot, run there:"
+        else:
+            yield "to list the spare key, a steward must run:"
         yield f"  {value['admit_command']}"
     yield "`peer status` shows when it is ready"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 
 import pytest
 
@@ -10,7 +11,9 @@ from peer.agents.standby import readiness
 from peer.engines.sandbox.policy import list_private_paths
 from peer.home.secret_files import load_connection_secrets
 from peer.platform.drives import is_inside
+from tests.support.servers.oauth_provider import CLIENT_SECRET, OAuthProvider
 from tests.support.standbys import change_definition, read_standby
+from tests.support.terminal import open_terminal
 
 pytestmark = pytest.mark.integration
 
@@ -131,3 +134,26 @@ def test_engine_without_a_login_is_an_obstacle_until_its_variable_is_stored(offi
     office.mini("agent", "secret", "books", variable, env={variable: TOKEN})
     office.pass_ticks(1, office.mini)
     assert read_standby(office.mini)["is_ready"]
+
+
+@pytest.mark.posix
+def test_login_is_made_and_deleted_on_the_standby(office):
+    mini = office.mini
+    with OAuthProvider().serve() as provider:
+        client = (
+            f'authorize = "{provider.url}/login?redirect_uri={provider.redirect_uri}", '
+            f'token = "{provider.url}/token", client_id = "own-7", client_secret = "${{SECRET}}"'
+        )
+        change_definition(office, lambda text: f"{text}oauth = {{ {client} }}\n")
+        assert office.prepare()["missing_logins"] == ["shop"]
+        command = list(map(str, mini.build_argv("agent", "secret", "books", "shop")))
+        with open_terminal(command, mini.base, mini.environment) as terminal:
+            terminal.wait_for_text("Paste SECRET")
+            terminal.paste(f"{CLIENT_SECRET}\n")
+            terminal.wait_for_text("press Enter.")
+            url = re.findall(r"http\S+state=\S+", terminal.read_screen())[-1]
+            terminal.paste(provider.approve_login(url) + "\n")
+            terminal.wait_for_exit()
+    assert read_standby(mini)["problems"] == []
+    mini("agent", "secret", "books", "shop", "--delete")
+    assert read_standby(mini)["problems"][0].startswith("the login to shop is missing")
