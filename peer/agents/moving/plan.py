@@ -178,11 +178,16 @@ def list_inherited_grants(agent: LocalPeer, config: AgentConfig) -> list[str]:
         save_agent_config(agent.home, config)
         grants = list_approved_grants(agent)
         save_agent_config(agent.home, previous)
-    grants += (
+    return grants + list_inherited_choices(agent)
+
+
+def list_inherited_choices(agent: LocalPeer) -> list[str]:
+    """Describe the mutes and the agent's own routines in a copy, which give it no right."""
+    mutes = [
         f"keep {name} muted for it (`peer knowledge mute {name} --remove --as {agent.name}`)"
         for name in list_muted(agent.home)
-    )
-    return grants + [
+    ]
+    return mutes + [
         f"run its own routine {routine.name} ({routine.every}), as approved: {routine.text}"
         for routine in agent.home[RoutineStore].list_all()
         if routine.set_by == "agent" and routine.every and (routine.is_approved or routine.next_at)

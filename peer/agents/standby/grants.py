@@ -22,8 +22,9 @@ from peer.agents.definition.config import (
     encode_agent_config,
 )
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
-from peer.agents.moving.plan import MovePlan
+from peer.agents.moving.plan import MovePlan, list_inherited_choices
 from peer.agents.proposals.chat_limits import list_terminal_keys
+from peer.agents.replication.copies import view_copy
 from peer.agents.snapshots.scan import format_path
 from peer.agents.standby_record import Confirmation
 from soma_protocol.page import ALL
@@ -183,7 +184,10 @@ def list_wider_grants(confirmed: Confirmation, plan: MovePlan) -> list[str]:
         known = _describe_config(plan, before)
         phrases.append(f"use its changed {', '.join(keys)}")
         phrases += (line for line in _describe_config(plan, plan.config) if line not in known)
-    phrases += (grant for grant in plan.approved_grants if grant not in confirmed.approved_grants)
+    if added := [each for each in plan.approved_grants if each not in confirmed.approved_grants]:
+        with view_copy(plan.request.host, plan.copy) as agent:
+            choices = list_inherited_choices(agent)
+        phrases += (grant for grant in added if grant not in choices)
     return phrases + [
         f"write {format_path(path)}, which your programs may run unasked"
         for path in plan.self_running

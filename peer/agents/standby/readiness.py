@@ -40,7 +40,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.paths import get_share_directory
 from peer.platform.drives import is_inside
 from peer.platform.programs import find_program
-from peer.platform.shell import split_script
+from peer.platform.shell import HAS_WINDOWS_SHELLS, split_script
 from peer.platform.system import get_user_id
 from peer.trust.approvals.kinds import request_update
 from peer.trust.governance.authorization import get_authorization
@@ -194,7 +194,7 @@ def _list_programs(config: AgentConfig) -> list[str]:
     """Return the programs that an agent's commands look up on PATH. The plan checks their paths."""
     words = [each.mcp_command[0] for each in config.connections if each.mcp_command]
     scripts = (config.command, *(routine.when for routine in config.routines))
-    for script in scripts if os.name == "posix" else ():
+    for script in () if HAS_WINDOWS_SHELLS else scripts:
         starts = [
             word for before, word in pairwise(["|", *split_script(script)]) if before in _JOINS
         ]

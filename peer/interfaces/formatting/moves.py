@@ -60,7 +60,8 @@ def describe_standby(host: LocalPeer, plan: MovePlan) -> Iterator[str]:
         cases = "was asleep or offline, sees no third machine," if is_folder else "was offline"
         yield f"ask you first if this machine {cases} or is not ready"
     yield f"after a takeover, hold each changing call for you until {machine} has stopped {name}"
-    yield f"let it then work in {plan.config.directory}, as follows; wider grants need this again"
+    yield "have you repeat this command if the agent's grants become wider"
+    yield f"after a takeover, let it work in {plan.config.directory}, as follows:"
     yield ""
     yield from _describe_grants(host, plan)
 

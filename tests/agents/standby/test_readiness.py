@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 import re
+from unittest.mock import Mock
 
 import pytest
 
+from peer.agents.moving.plan import plan_move
 from peer.agents.standby import readiness
 from peer.engines.sandbox.policy import list_private_paths
 from peer.home.secret_files import load_connection_secrets
@@ -78,11 +80,10 @@ def test_installed_program_shows_at_once_and_idle_ticks_do_not_check(office, mon
     assert problem.startswith("the program tally is missing")
 
     with monkeypatch.context() as patch:
-        plans = []
-        plan_move = readiness.plan_move
-        patch.setattr(readiness, "plan_move", lambda *a, **k: plans.append(1) or plan_move(*a, **k))
+        plans = Mock(wraps=plan_move)
+        patch.setattr(readiness, "plan_move", plans)
         office.pass_ticks(4, mini)
-        assert len(plans) <= 1  # A period of the check may have ended.
+        assert plans.call_count <= 1  # A period of the check may have ended.
 
     monkeypatch.setattr(readiness, "find_program", lambda name: f"/bin/{name}")
     assert "mini is ready for books" in mini("status").stdout
@@ -157,3 +158,13 @@ def test_login_is_made_and_deleted_on_the_standby(office):
     assert read_standby(mini)["problems"] == []
     mini("agent", "secret", "books", "shop", "--delete")
     assert read_standby(mini)["problems"][0].startswith("the login to shop is missing")
+
+
+def test_new_mute_needs_no_confirmation(office):
+    office.prepare()
+    office.server("knowledge", "mute", "mini", "--as", "books")
+    office.ask("One.")
+    office.pass_ticks(3)
+    plan = office.mini.run(["agent", "move", "books", str(office.mini.base / "books")])
+    assert "muted for it" in " ".join(plan.stderr.split())
+    assert read_standby(office.mini)["problems"] == []
