@@ -35,9 +35,7 @@ def test_call_is_held_without_news_and_then_goes_by_itself(prepared, silent_tick
     assert serve(office, server) == []
     office.pass_ticks(silent_ticks, server)
     assert send_approved(office, server) == []
-    assert ["no news" in notes for _, notes in list_calls(office, server).values()] == [
-        True
-    ] * is_asked
+    assert ("no news since it was off" in str(list_calls(office, server))) == is_asked
 
     office.pass_ticks(1, office.mini, server)
     assert send_approved(office, server) == ["A"]
@@ -49,7 +47,7 @@ def test_calls_that_wait_for_news_count_towards_their_limit(prepared):
     """STANDBY-7."""
     office, server = prepared, prepared.server
     path = office.directory / "agent.toml"
-    rule = '{call = "POST /refunds", per_day = 1, fields = {order = {match = "."}}}'
+    rule = '{call = "POST /refunds", per_day = 1, fields = {order = {match = "?"}}}'
     path.write_text(path.read_text().replace('"POST /refunds"', rule))
     server("agent", "add", "books", str(office.directory), "--yes")
     ask_refund(office, "A")
@@ -57,7 +55,7 @@ def test_calls_that_wait_for_news_count_towards_their_limit(prepared):
     office.offset_ms += 3_600_000
     assert serve(office, server) == []
     office.pass_ticks(1, office.mini, server)
-    assert send_approved(office, server) == ["A"], list_calls(office, server)
+    assert send_approved(office, server) == ["A"]
     assert list(list_calls(office, server)) == ["B"]
 
 

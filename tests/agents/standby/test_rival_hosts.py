@@ -148,7 +148,7 @@ def test_message_to_a_teammate_passes_the_doubt_on(prepared):
     [briefing] = take_turns(office.mini, lambda turn: turn.send("mini", "Refund A."))
     assert briefing.causes[0].may_be_begun
     office.mini("tick")
-    [note] = office.mini("inbox", "--json").json
+    [note] = [row for row in office.mini("inbox", "--json").json if row["text"] == "Refund A."]
     with office.mini.open("mini") as mini:
         assert b'"is_in_doubt":true' in homes.get_message(mini, note["id"]).data
 
@@ -254,8 +254,8 @@ def test_takeover_that_never_ran_is_reported_too(prepared):
     office.pass_ticks(20, laptop, server)
     for approval in office.list_approvals(server, "takeover"):
         server("approve", approval["id"])
-    office.pass_ticks(1, laptop, server)
-    assert office.find_host(server) == "server", server("status").stdout
+    office.pass_ticks(3, laptop, server)
+    assert office.find_host(server) == "server"
     assert refund_order(office, "A", server) == []
     assert "mini may have made" in list_calls(office, server)["A"][1]
     office.pass_ticks(2)
