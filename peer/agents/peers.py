@@ -14,9 +14,9 @@ from soma_protocol.errors import HomeError
 
 
 def find_owner(peer: LocalPeer) -> str:
-    """Return the full address of the first machine of an agent's owner, or else of its host."""
+    """Return the full address of the first machine of a peer's owner, or else of its machine."""
     authorization = get_authorization(peer)
-    host = authorization.get_host(peer.name)
+    host = authorization.get_host(peer.name) or peer.name
     roster = authorization.roster
     if roster is not None and (member := roster.get_member(host)):
         for squad in member.squads:

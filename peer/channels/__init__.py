@@ -11,7 +11,7 @@ progress           The record of which events of a chat have been handled.
 scan               The cheap test of whether there may be something to send.
 quiet_hours        The times at which most notifications wait.
 silence            Choose the machine that reports another's death.
-election           Choose the machine that reads a bot.
+election           Choose the machine that reads a bot, and the standby that replaces it.
 notifier_exchange  Share the targets between the user's machines.
 stoppage, alarm    Report that ticks fail, without the shared folder or a write to the home.
 ping               The request to an outside monitor after a tick.

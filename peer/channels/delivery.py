@@ -47,7 +47,7 @@ class Channel(NamedTuple):
             may raise `SendError`.
         remedy: The advice to show if sending fails.
         is_own: Whether the target is in this machine's settings.
-        is_chat: Whether it is a bot.
+        service: The chat service, if it is a bot.
         person: The invited person whom it reaches, or "" for the user.
         bot_key: For such a person, the `state_key` of the user's chat with the same bot.
     """
@@ -57,7 +57,7 @@ class Channel(NamedTuple):
     prepare: Callable[[Notification], Sequence[Request]]
     remedy: str
     is_own: bool
-    is_chat: bool = False
+    service: str = ""
     person: str = ""
     bot_key: str = ""
 
@@ -159,7 +159,7 @@ def _send_notification(
         progress.backoff, progress.has_worked = Backoff(), True
         with peer.home.transaction():
             save_progress(peer, channel.state_key, progress)
-            if is_delivered and channel.is_chat and not channel.person:
+            if is_delivered and channel.service and not channel.person:
                 record_delivery(peer, channel.state_key, entry)
 
     def send_rest() -> None:

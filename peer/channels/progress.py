@@ -64,6 +64,8 @@ class Progress(NamedTuple):
         batches: By the ID in the data of a button, the approvals that it decides together, each as
             `identify_approval` and `hash_corrections`.
         restored_at: The time of the latest restore before which all events were passed over, or 0.
+        unconfirmed: The ID, user and handle of the last event, until the service knows of it.
+        lease: The fields of the bot's `Lease` at the last look.
     """
 
     cursor: str = ""
@@ -79,6 +81,8 @@ class Progress(NamedTuple):
     terms: Mapping[str, Mapping[str, str]] = {}
     batches: Mapping[str, Sequence[str]] = {}
     restored_at: int = 0
+    unconfirmed: Sequence[str] = ()
+    lease: Sequence[Any] = ()
 
 
 class Chat:
@@ -122,7 +126,8 @@ class Chat:
         """Change attributes of the state and queue replies, in the open transaction if any."""
         with self.peer.home.db.atomic(durable=True):
             if self._owner_chat and "cursor" in changes:
-                self._owner_chat.save(cursor=changes.pop("cursor"))
+                names = {"cursor", "unconfirmed"} & changes.keys()
+                self._owner_chat.save(**{name: changes.pop(name) for name in names})
             progress = self.load()._replace(**changes)
             progress = progress._replace(replies=[*progress.replies, *new_replies])
             self.peer.home.state.put(self._key, json.dumps(progress._asdict()))

@@ -3,6 +3,8 @@
 Each survivor knows a different part of the waiting work, so any of them may be the only one to
 notice. They take turns: the first reports at once and tells the others, and each further one waits
 long enough to hear of that. A steward's machine is last, because it may be off unnoticed.
+
+A standby's approval, or the note about its takeover, replaces that report (STANDBY-9).
 """
 
 from __future__ import annotations
@@ -11,6 +13,8 @@ import json
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from peer.agents.standby.approval import is_takeover_denied
+from peer.agents.standby_record import find_live_standby, list_spared_agents
 from peer.channels.notification import Notification
 from peer.channels.state_keys import NOTIFIER_SILENCE
 from peer.channels.wire import MAX_SILENCES, NotifierState, Silence
@@ -18,6 +22,7 @@ from peer.home.action_item import ActionItem
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import is_own_machine, is_steward
+from soma_protocol.governance.documents import Member
 
 _MARGIN_MS = 2 * 60_000
 _MAX_TURN_MS = 20 * 60_000
@@ -48,6 +53,8 @@ def build_silence_notification(
         if silence.machine == machine and silence.heartbeat_at >= heartbeat_at
     )
     turn_at_ms = min(seen.noticed_at, now_ms) + _compute_wait_ms(peer, states)
+    if any(agent.host == machine for agent in list_spared_agents(peer)):
+        turn_at_ms += peer.next_tick_ms + _MARGIN_MS  # The next tick may take over, or ask.
     if not reporters and now_ms >= turn_at_ms:
         seen = seen._replace(is_reported_here=True)
     with peer.home.transaction(durable=False):
@@ -62,6 +69,24 @@ def build_silence_notification(
         is_urgent=True,
         held_until_ms=0 if seen.is_reported_here or reporters else turn_at_ms,
     )
+
+
+def is_left_to_standbys(peer: LocalPeer, machine: str) -> bool:
+    """Return whether the user hears of a dead machine from the standbys of all of its agents."""
+    roster = get_authorization(peer).roster
+    members = roster.members if roster else ()
+    agents = [member for member in members if member.active and member.host == machine]
+    return bool(agents) and all(_is_left_to_standby(peer, agent) for agent in agents)
+
+
+def _is_left_to_standby(peer: LocalPeer, agent: Member) -> bool:
+    if agent.spare is None:
+        return False
+    if agent.spare.host != peer.name:  # It reports the death itself if it does not ask.
+        row = peer.home.neighbours.all().get(agent.spare.host or "")
+        return row is not None and row.state in ("alive", "late")
+    standby = find_live_standby(peer, agent)
+    return standby is not None and bool(standby.loss) and not is_takeover_denied(peer, standby)
 
 
 def _compute_wait_ms(peer: LocalPeer, states: Mapping[str, NotifierState]) -> int:

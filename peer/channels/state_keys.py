@@ -15,6 +15,8 @@ NOTIFIER_STAMP = KeyFamily(TextKey, "notifier_stamp")  # By recipient: a digest 
 NOTIFIER_UPDATES = IntKey("notifier_updates")  # The number of received states.
 TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")  # Where version 0.5 has stopped reading.
 CHAT_PROGRESS = KeyFamily(TextKey, "chat_progress")  # By bot and user.
+# By service, while this standby holds a bot's lease: the `Duty.since_ms`.
+CHAT_LEASED_SINCE = KeyFamily(IntKey, "chat_leased_since")
 CHAT_UNREAD = KeyFamily(
     TextKey, "chat_unread"
 )  # By target: IDs of delivered messages, with spaces.

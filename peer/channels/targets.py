@@ -104,7 +104,7 @@ def _build_bot_channel(account: BotAccount, source: str, stack: ExitStack) -> Ch
     suffix = f" of {source}" if source else ""
     remedy = f"check {account.service}.token{suffix} with `peer config show`"
     name = account.label + suffix
-    return Channel(name, identify_target(account), prepare, remedy, not source, is_chat=True)
+    return Channel(name, identify_target(account), prepare, remedy, not source, account.service)
 
 
 def _list_url_channels(machine: str, urls: str, source: str = "") -> list[Channel]:

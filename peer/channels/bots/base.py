@@ -9,6 +9,7 @@ stranger's invitation code. One cursor covers all chats. No error contains the t
 
 The bot's menu states the time of its latest pairing. A reader compares that with its own before it
 passes anything on, so a machine that slept through a later pairing handles nothing a second time.
+The menu also holds the `Lease` of a standby that reads in the place of that machine.
 """
 
 from __future__ import annotations
@@ -39,6 +40,8 @@ PAIRING_MESSAGE = re.compile(r"(?:/start )?(pair-[0-9a-f]{12})", re.IGNORECASE)
 INVITATION_MESSAGE = re.compile(r"(?:/start )?(join-[0-9a-f]{20})", re.IGNORECASE)
 UNUSABLE_MESSAGE = "Nothing was done: only text and files can be used."
 _PAIRING_ENTRY = "Show the help (paired %Y-%m-%d %H:%M:%S UTC)"
+_LEASE_ENTRY = re.compile(r"Show the help \((\S+) reads until (.+)\)")
+_LEASE_TIME = "%Y-%m-%d %H:%M:%S UTC"
 _BLANK_NUMBER = ", part 0000 of 0000"
 _CONTINUATION = "… "
 _MAX_DESCRIPTION_CHARS = 100
@@ -131,6 +134,13 @@ class PrivateMessage(NamedTuple):
     text: str
 
 
+class Lease(NamedTuple):
+    """The name of the standby that last read a bot, and the Unix time at which that ends."""
+
+    machine: str = ""
+    until_s: int = 0
+
+
 class Event(NamedTuple):
     """A message or a press of a button. One to ignore has only an ID and a cursor.
 
@@ -145,7 +155,7 @@ class Event(NamedTuple):
         files: The attached files.
         button_data: The `data` of the pressed button.
         refusal: The reply to a message of the user that cannot be used.
-        handle: The service's reference to a press.
+        handle: The service's reference to a press, or to a message that `Bot.confirm` marks.
         user: The service's ID of the invited person who wrote or pressed, or "" for the owner.
         invitation: A stranger's message whose stripped text matches `INVITATION_MESSAGE`. After
             accepting it, extend `Bot.people` and receive again from this event's cursor.
@@ -180,6 +190,7 @@ class Bot(ABC):
         account: The bot and its user.
         people: For the service's ID of each invited person, the `PrivateMessage.id` with which
             they joined. Only their later messages count. It may be replaced between calls.
+        since_ms: For a standby, the Unix time before which the history is not its to read.
         token_help: Instructions for getting a token.
         max_text_units: The length of one message, as `measure_text` counts it.
         max_upload_bytes: The size of the largest file that the bot can send.
@@ -194,6 +205,7 @@ class Bot(ABC):
     def __init__(self, account: BotAccount) -> None:
         self.account = account
         self.people: Mapping[str, str] = {}
+        self.since_ms = 0
         self._is_superseded = False
 
     def __enter__(self) -> Self:
@@ -295,6 +307,24 @@ class Bot(ABC):
                 "the bot was paired again, so this machine no longer reads it",
                 f"to read it here, run `peer channel add {self.account.service}`",
             )
+
+    @abstractmethod
+    def confirm(self, cursor: str, handle: str) -> None:
+        """Keep a handled event in this user's chat from any other machine that reads later."""
+
+    def fetch_lease(self) -> Lease:
+        """Return the latest lease, which may have ended, or an empty one."""
+        if entry := _LEASE_ENTRY.fullmatch(self._read_menu().get("help", "")):
+            with suppress(ValueError):
+                until = datetime.strptime(entry[2], _LEASE_TIME).replace(tzinfo=UTC)
+                return Lease(entry[1], int(until.timestamp()))
+        return Lease()
+
+    def store_lease(self, lease: Lease) -> None:
+        """Replace the lease. A new pairing removes it."""
+        until = datetime.fromtimestamp(lease.until_s, UTC).strftime(_LEASE_TIME)
+        entry = f"Show the help ({lease.machine} reads until {until})"
+        self._write_menu(self._read_menu() | {"help": entry})
 
     @abstractmethod
     def wait(self, cursor: str) -> None:

@@ -2,6 +2,7 @@
 
 Messages are always read from the history of each private chat, so none is lost while the reader is
 down. The gateway only wakes the reader and brings interactions, and is opened by the first `wait`.
+Discord keeps no position for a reader, so the bot's reaction marks a handled message for others.
 
 An interaction must be answered within three seconds, which that thread does at once. The answer to
 a command from the menu repeats the command, and so puts it into the history. A press exists only in
@@ -52,6 +53,7 @@ from peer.home.clock import SystemClock
 _MAX_EVENTS = 100
 _MAX_CODES_PER_USER = 10
 _PERSON_TIMEOUT_S = 10
+_HANDLED_MARK = "\N{EYES}"
 _START_OFFSET = "start"
 _INVITATION_OFFSET = "invitation"
 _MAX_ARGUMENT_CHARS = 900  # With its escapes, the repeated command must fit into a message.
@@ -232,6 +234,16 @@ class DiscordBot(Bot):
             self._call(self._open_gateway)
         self._news.wait(WAIT_S)
 
+    def confirm(self, cursor: str, handle: str) -> None:
+        async def mark(client: _Client) -> None:
+            # The user may have deleted the message, or blocked the bot.
+            with suppress(discord.NotFound, discord.Forbidden):
+                chat = await client.open_chat(self.account.user)
+                await client.http.add_reaction(chat.id, handle, _HANDLED_MARK)
+
+        if handle:
+            self._call(mark)
+
     def acknowledge(self, press: Event, *, remove_buttons: bool = True) -> None:
         async def remove(client: _Client) -> None:
             chat = await client.open_chat(self.account.user)
@@ -324,18 +336,20 @@ class DiscordBot(Bot):
         return [self._build_event(0, start, offsets)]  # Its cursor keeps the start from moving on.
 
     def _find_start(self) -> int:
-        recently = datetime.fromtimestamp(self._clock.wall_ms() / 1000 - _UNPAIRED_HISTORY_S, UTC)
-        return int(self.account.start or discord.utils.time_snowflake(recently))
+        recent_ms = self.since_ms or self._clock.wall_ms() - 1000 * _UNPAIRED_HISTORY_S
+        return int(self.account.start or _convert_time(recent_ms))
 
     async def _read_chats(
         self, client: _Client, position: tuple[int, int], offsets: dict[str, int]
     ) -> list[Event]:
         """Merge the next messages and presses of all users, and the strangers' invitations."""
         owner = self.account.user
+        earliest = _convert_time(self.since_ms)
         starts = {
-            user: max(int(start), offsets[_START_OFFSET]) for user, start in self.people.items()
+            user: max(int(start), offsets[_START_OFFSET], earliest)
+            for user, start in self.people.items()
         }
-        starts[owner] = 0
+        starts[owner] = earliest
         offsets = offsets | {owner: position[0], _name_press_offset(owner): position[1]}
         histories = await asyncio.gather(
             *(client.read_history(user, max(starts[user], offsets.get(user, 0))) for user in starts)
@@ -383,9 +397,11 @@ class DiscordBot(Bot):
         event = empty if user == self.account.user else empty._replace(user=user)
         if isinstance(source, _Press):
             return event._replace(button_data=source.data, handle=str(source.message_id))
+        if any(reaction["me"] for reaction in source.get("reactions", ())):
+            return empty
         assert client.user is not None
         event = self._parse_message(event, source, str(client.user.id))
-        return event if event.has_content else empty
+        return event._replace(handle=source["id"]) if event.has_content else empty
 
     def _parse_message(self, event: Event, message: Json, bot_id: str) -> Event:
         user, author = event.user or self.account.user, message["author"]["id"]
@@ -460,6 +476,11 @@ class DiscordBot(Bot):
             raise SendError(f"the server could not be reached ({type(error).__name__})") from None
         except discord.DiscordException, LookupError, TypeError, ValueError:
             raise SendError("the server at discord.url did not answer like Discord") from None
+
+
+def _convert_time(time_ms: int) -> int:
+    """Return the lowest ID of a Unix time."""
+    return max(discord.utils.time_snowflake(datetime.fromtimestamp(time_ms / 1000, UTC)), 0)
 
 
 def _name_press_offset(user: str) -> str:

@@ -138,6 +138,9 @@ class TelegramBot(Bot):
         if not updates:
             sleep_ms(max(earliest_ms - self._clock.monotonic_ms(), 0))
 
+    def confirm(self, cursor: str, handle: str) -> None:
+        self._fetch_updates(self._get_offset(cursor), limit=1)
+
     def acknowledge(self, press: Event, *, remove_buttons: bool = True) -> None:
         message_id, _, query_id = press.handle.partition(" ")
         with suppress(SendError):

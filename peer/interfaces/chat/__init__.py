@@ -6,6 +6,7 @@ news                The list of notifications, and the machine that sends each.
 mail                Those about messages.
 resumptions         Those about agents that work again, and about a halt.
 reading             Handle each event of a chat once, and send the replies.
+lease               Pass the reading between a bot's machine and a standby.
 drafts              The user's messages on their way to agents.
 buttons             The effect of a press.
 approvals           Show approvals, and decide one or several.

@@ -18,11 +18,14 @@ from contextlib import closing, contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
 from threading import Event, Lock, Thread
+from typing import get_args
 
 from peer.bus.health.crash_log import log_crash
 from peer.channels.bots.accounts import list_accounts
+from peer.channels.election import list_protected_agents
 from peer.channels.scan import READ_LOCK, RESIDENT_LOCK, has_targets, is_scan_due
 from peer.channels.targets import TIMEOUT_S
+from peer.channels.wire import Service
 from peer.engines.environment import load_connection
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer, open_peer
@@ -71,6 +74,7 @@ def _serve(peer: LocalPeer, folder: str, service_pid: int) -> int:
     connection = load_connection(home)
     accounts = list_accounts(peer.settings)
     lacks_token = bool(accounts) and not any(account.token for account in accounts)
+    services = _list_services(peer)
 
     def is_current() -> bool:
         return (
@@ -78,6 +82,7 @@ def _serve(peer: LocalPeer, folder: str, service_pid: int) -> int:
             and read_service_status(folder).pid == service_pid
             and load_connection(home) == connection
             and list_accounts(peer.settings) == accounts
+            and _list_services(peer) == services
         )
 
     # Without the token, the chat is left to the commands whose environment has it.
@@ -87,7 +92,7 @@ def _serve(peer: LocalPeer, folder: str, service_pid: int) -> int:
             return 0
         loops: list[Loop] = [keep_sending]
         if not lacks_token:
-            loops += [partial(keep_reading, service=account.service) for account in accounts]
+            loops += [partial(keep_reading, service=service) for service in services]
         stopping = Event()
         threads = [_LoopThread(loop, folder, peer.identity.share, stopping) for loop in loops]
         for thread in threads:
@@ -99,6 +104,13 @@ def _serve(peer: LocalPeer, folder: str, service_pid: int) -> int:
         for thread in threads:  # A round that is cut off could send its last text again.
             thread.working.acquire(timeout=_STOP_TIMEOUT_S)
     return int(has_failed)
+
+
+def _list_services(peer: LocalPeer) -> list[Service]:
+    """Return the services whose bot this machine may come to read, also as a standby."""
+    if list_protected_agents(peer, peer.name):
+        return [*get_args(Service)]
+    return [account.service for account in list_accounts(peer.settings)]
 
 
 class _LoopThread(Thread):

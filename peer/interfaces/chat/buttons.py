@@ -16,6 +16,7 @@ from peer.interfaces.chat.drafts import choose_agent, list_unaddressed
 from peer.trust.approvals.store import Approval, DecisionOptions
 from peer.trust.policy import list_own_machines
 from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.messages import UserDecision
 
 _OUT_OF_DATE = "This button is out of date, and does nothing."
 
@@ -78,6 +79,14 @@ def _take_step(chat: Chat, approval: Approval, verb: str, argument: str, outcome
             outcome.commit(format_reply(_OUT_OF_DATE))
 
 
+def _require_answerable(chat: Chat, host: str, decision: UserDecision) -> None:
+    """Refuse a decision for a machine whose agent has gone, where it could apply a second time."""
+    askers = {each.sender for each in approvals.list_open(chat) if each.digest == decision.digest}
+    if host not in askers and (askers or chat.peer.home.neighbours.is_silent(host)):
+        place = f"waits on {min(askers)} now" if askers else approvals.explain_absence(chat)
+        raise NotFoundError(f"this approval {place}", "see /approve")
+
+
 def _decide_unchanged(chat: Chat, button_data: str, outcome: Outcome) -> None:
     """Apply Approve or Deny of an approval as the agent made it, which may have no copy here."""
     names = [*list_own_machines(chat.peer), chat.peer.name]
@@ -88,6 +97,7 @@ def _decide_unchanged(chat: Chat, button_data: str, outcome: Outcome) -> None:
         outcome.commit(format_reply(_OUT_OF_DATE))
         return
     host, decision = hosts[parsed[0]], parsed[1]
+    _require_answerable(chat, host, decision)
     for approval in approvals.list_open(chat) if decision.is_approved else ():
         is_meant = (approval.digest, approval.at) == (decision.digest, decision.asked_at)
         if is_meant and approvals.load_corrections(chat, approval):

@@ -131,6 +131,18 @@ def choose_agent(chat: Chat, outcome: Outcome, name: str, draft_ids: Collection[
     outcome.commit(reply, drafts=drafts, agent=name, last_messages=last_ids)
 
 
+def discard_drafts(chat: Chat, draft_ids: Collection[str]) -> None:
+    """Drop some drafts because another machine has read the chat, and tell their writer."""
+    for draft in chat.load().drafts:
+        if draft.id in draft_ids:
+            notice = (
+                f"{chat.peer.name} has not passed on {_describe_draft(draft)}, because another "
+                "machine has taken over this chat. Send it again if it is still unanswered."
+            )
+            drafts = [each for each in chat.load().drafts if each.id != draft.id]
+            chat.save(format_reply(notice), drafts=drafts)
+
+
 def send_draft(chat: Chat, draft: Draft, outcome: Outcome) -> None:
     """Try to send a draft. Committing `outcome` removes it.
 

@@ -17,7 +17,7 @@ from peer.channels.approval_messages import describe_approval
 from peer.channels.election import list_services_read_by
 from peer.channels.notification import ChatHooks, Notification, build_item_notification
 from peer.channels.notifier_exchange import load_states
-from peer.channels.silence import build_silence_notification
+from peer.channels.silence import build_silence_notification, is_left_to_standbys
 from peer.home.action_item import ActionItem
 from peer.home.agent_facts import list_agent_folders
 from peer.home.extension_points import list_hooks
@@ -31,6 +31,7 @@ from peer.interfaces.views.models import make_action_item
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.approvals.kinds import (
     REMOTE_KIND,
+    TAKEOVER_KIND,
     format_id,
     load_kind,
     restrict_to_approver,
@@ -99,7 +100,7 @@ def _collect(peer: LocalPeer, agents: Mapping[str, LocalPeer], since_ms: int) ->
         elif item.kind == FAILED_CALL:
             continue  # The message that reports it is about to follow.
         elif item.kind == "silent_machine":
-            entries.append(_describe_silence(peer, item))
+            entries += _describe_silence(peer, item)
         elif item.kind == "admission" and item.subject in agents:
             entries.append(_describe_new_agent(peer, item))
         elif item.kind == "approval":
@@ -133,13 +134,15 @@ def _stands_for_message(peer: LocalPeer, item: ActionItem) -> bool:
     return is_alert or item.kind in ("question", FAILED_CALL)
 
 
-def _describe_silence(peer: LocalPeer, item: ActionItem) -> Notification:
+def _describe_silence(peer: LocalPeer, item: ActionItem) -> list[Notification]:
     """Report a dead machine, and how to move the chats that it has read."""
+    if is_left_to_standbys(peer, item.subject):
+        return []
     entry = build_silence_notification(peer, load_states(peer), item)
     services = list_services_read_by(peer, peer.full_address(item.subject))
     commands = [f"peer channel add {service}" for service in services]
     advice = f"→ nobody reads what you write to the bot until {item.subject} is back, or you run:"
-    return entry._replace(text="\n".join([entry.text, advice, *commands])) if commands else entry
+    return [entry._replace(text="\n".join([entry.text, advice, *commands])) if commands else entry]
 
 
 def _describe_item(peer: LocalPeer, item: ActionItem) -> Notification:
@@ -183,6 +186,8 @@ def _describe_approval(
     if approval is None:
         return entry
     name = approval.agent or approval.subject.partition("/")[0]
+    if TAKEOVER_KIND in (approval.kind, approval.details.get("kind")):
+        entry = entry._replace(is_urgent=True, stops=(name,))  # It is the report of a death.
     return entry._replace(
         key=f"approval:{approval.id}:{approval.at}",
         text=f"! {describe_approval(approval).text}\n→ {suggest_decision(approval)}",

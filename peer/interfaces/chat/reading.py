@@ -15,13 +15,13 @@ from peer.bus.health.crash_log import log_crash
 from peer.channels.bots.accounts import open_bot
 from peer.channels.bots.base import Event, SendError
 from peer.channels.delivery import end_backoff, open_detector
-from peer.channels.election import list_accounts_to_read
+from peer.channels.election import Duty, list_duties
 from peer.channels.formatting import format_reply
 from peer.channels.notifier_exchange import identify_target
 from peer.channels.progress import Chat, Outcome
 from peer.channels.read_marks import mark_delivered_read
 from peer.channels.scan import READ_LOCK
-from peer.channels.state_keys import TELEGRAM_NEXT_UPDATE
+from peer.channels.state_keys import CHAT_LEASED_SINCE, TELEGRAM_NEXT_UPDATE
 from peer.channels.wire import BotAccount, Service
 from peer.home import lock
 from peer.home.clock import sleep_ms
@@ -31,6 +31,7 @@ from peer.interfaces.chat.buttons import handle_press
 from peer.interfaces.chat.commands import handle_message
 from peer.interfaces.chat.drafts import send_draft
 from peer.interfaces.chat.invitations import accept_code
+from peer.interfaces.chat.lease import LeaseKeeper
 from peer.interfaces.conversation import SENT
 from peer.trust.people import list_joined
 from soma_protocol import HOUR_MS
@@ -51,55 +52,75 @@ def read_chats(peer: LocalPeer) -> set[str]:
     Returns:
         For each of the chats, the subject of the problem that reports its failure.
     """
-    accounts = list_accounts_to_read(peer)
-    for account in accounts:
+    duties = list_duties(peer)
+    _forget_lost_leases(peer, duties)
+    for duty in duties:
         with lock.try_acquire(peer.folder, READ_LOCK) as is_locked:
             if not is_locked:
                 break
             try:
-                with open_bot(account) as bot:
-                    _run_round(Chat(peer, bot))
+                with open_bot(duty.account) as bot:
+                    _run_round(Chat(peer, bot), duty)
             except SendError as error:
-                _report_state(peer, account, error)
-    return set(map(_get_subject, accounts))
+                _report_state(peer, duty.account, error)
+    return {_get_subject(duty.account) for duty in duties}
+
+
+def _forget_lost_leases(peer: LocalPeer, duties: list[Duty]) -> None:
+    """Stop standing in at the bots that were removed, or paired with this machine."""
+    leased = {*peer.home.state.list_suffixes(CHAT_LEASED_SINCE)}
+    for service in leased - {duty.account.service for duty in duties if duty.reader}:
+        with peer.home.transaction():
+            peer.home.state.delete(CHAT_LEASED_SINCE[service])
 
 
 def keep_reading(peer: LocalPeer, service: Service) -> Iterator[Callable[[], None]]:
     """Handle a service's events as they arrive, and yield each wait. Requires `READ_LOCK`."""
     backoff_ms = 0
     while True:
-        accounts = [each for each in list_accounts_to_read(peer) if each.service == service]
-        if not accounts:
+        duty = next((each for each in list_duties(peer) if each.account.service == service), None)
+        if duty is None:
             yield partial(sleep_ms, _ELECTION_INTERVAL_MS)
             continue
         try:
-            with open_bot(accounts[0]) as bot:
+            # The connection ends with the reading, since it would collect another reader's presses.
+            with open_bot(duty.account) as bot:
                 chat = Chat(peer, bot)
-                while accounts[0] in list_accounts_to_read(peer):
-                    _run_round(chat)
+                while (is_current := duty in list_duties(peer)) and _run_round(chat, duty):
                     backoff_ms = 0
                     progress = chat.load()
                     if progress.replies or any(draft.agent for draft in progress.drafts):
                         yield partial(sleep_ms, _RETRY_INTERVAL_MS)
                     else:
                         yield partial(bot.wait, progress.cursor)
+            if is_current:
+                yield partial(sleep_ms, _ELECTION_INTERVAL_MS)
         except SendError as error:
-            _report_state(peer, accounts[0], error)
+            _report_state(peer, duty.account, error)
             backoff_ms = min(2 * backoff_ms or MIN_BACKOFF_MS, MAX_BACKOFF_MS)
             yield partial(sleep_ms, max(backoff_ms, min(error.retry_after_ms, HOUR_MS)))
 
 
-def _run_round(chat: Chat) -> None:
-    """Do all that is due. Raise `SendError` if the events cannot be fetched."""
-    if not _skip_events_before_restore(chat):
-        return
+def _run_round(chat: Chat, duty: Duty) -> bool:
+    """Do all that is due, and return whether this machine is the reader.
+
+    Raises:
+        SendError: The events cannot be fetched.
+    """
+    lease = LeaseKeeper(chat, duty)
+    if lease.review() and not (duty.reader or _skip_events_before_restore(chat)):
+        return True
     for _ in range(_MAX_PAGES):  # Anyone can write to a bot, and the next round may be a tick away.
-        if not _handle_page(chat):
+        if not (lease.may_read and _handle_page(chat, lease)):
             break
     # A "stop" among these events has discarded the messages before it, which never start a turn.
-    for each in (chat, *_open_people(chat).values()):
+    chats = [chat, *_open_people(chat).values()]
+    for each in chats:
         _send_drafts(each)
+    lease.finish()
+    for each in chats:
         _try_replies(each)
+    return lease.may_read
 
 
 def _open_people(chat: Chat) -> dict[str, Chat]:
@@ -109,16 +130,22 @@ def _open_people(chat: Chat) -> dict[str, Chat]:
     return {person.user: chat.open_for(person) for person in people}
 
 
-def _handle_page(chat: Chat) -> bool:
+def _handle_page(chat: Chat, lease: LeaseKeeper) -> bool:
     """Handle the next events of all of a bot's chats, and return whether more may follow."""
     chats = _open_people(chat) | {"": chat}
     events = _receive_events(chat)
-    for event in events:
+    for event in filter(lambda each: each.has_content or each is events[-1], events):
+        outcome, has_joined = Outcome(chats[event.user], **lease.list_changes(event)), False
         if event.invitation:
-            if accept_code(chat, event.invitation, Outcome(chat, cursor=event.cursor)):
-                return True  # The newcomer's further messages were read as a stranger's.
-        elif event.has_content or event is events[-1]:
-            _handle_event(chats[event.user], event)
+            has_joined = accept_code(chat, event.invitation, outcome)
+        else:
+            _handle_event(chats[event.user], event, outcome)
+        if event.has_content and not lease.review():
+            return False
+        if has_joined:
+            return True  # The newcomer's further messages were read as a stranger's.
+    if any(event.has_content for event in events) and not events[-1].has_content:
+        lease.confirm_page()
     return len(events) >= _LONG_PAGE_EVENTS
 
 
@@ -174,8 +201,7 @@ def _receive_events(chat: Chat) -> list[Event]:
     return [Event(event.id, event.cursor) if event.id in handled else event for event in events]
 
 
-def _handle_event(chat: Chat, event: Event) -> None:
-    outcome = Outcome(chat, cursor=event.cursor)
+def _handle_event(chat: Chat, event: Event, outcome: Outcome) -> None:
     is_spent = False  # After a failure, the user can press again.
     with _answer_failure(chat, outcome):
         if event.has_content and not chat.person:

@@ -26,7 +26,9 @@ def add_resumptions(
         entries: All other notifications.
         stopped: The agents of whose stop any target has heard.
     """
-    has_stop = any(entry.item and entry.item.kind in _STOP_KINDS for entry in entries)
+    has_stop = any(
+        entry.stops or (entry.item and entry.item.kind in _STOP_KINDS) for entry in entries
+    )
     if not (stopped or has_stop or get_authorization(peer).all_halts):
         return list(entries)
     agents = list_agents(peer)
@@ -51,7 +53,7 @@ def _list_stopped(
         return tuple(agent.name for agent in agents if (agent.machine, agent.reason) in causes)
     if kind == "withheld_document" and not get_authorization(peer).may_act:
         return tuple(agent.name for agent in agents if agent.is_local)
-    return ()
+    return entry.stops
 
 
 def _describe_halt(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[Notification]:

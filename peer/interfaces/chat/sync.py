@@ -15,7 +15,7 @@ from peer.channels.notification import ChatHooks, Notification
 from peer.channels.quiet_hours import find_quiet_end_ms, read_quiet_hours
 from peer.channels.scan import READ_LOCK, is_scan_due
 from peer.channels.silence import has_dead_host
-from peer.channels.state_keys import NOTIFICATION_DUE_AT, NOTIFIER_STATE
+from peer.channels.state_keys import CHAT_LEASED_SINCE, NOTIFICATION_DUE_AT, NOTIFIER_STATE
 from peer.channels.target_state import HANDOVER_MS, load_progress
 from peer.channels.targets import list_channels, list_person_channels
 from peer.channels.wire import NotifierState
@@ -166,10 +166,12 @@ def _select_for_channel(
     former = {*peer.home.state.list_suffixes(NOTIFIER_STATE)} - states.keys()
     known_at_ms = progress.since_ms + HANDOVER_MS
     is_new = is_shared and peer.clock.wall_ms() < known_at_ms
+    leased_since_ms = channel.service and peer.home.state.get(CHAT_LEASED_SINCE[channel.service])
     for entry in entries:
         if entry.person != channel.person:
             continue
-        if entry.is_chat_only and not (channel.is_chat and channel.is_own):
+        is_read_here = channel.is_own or (leased_since_ms and leased_since_ms <= entry.at_ms)
+        if entry.is_chat_only and not (channel.service and is_read_here):
             continue
         missing = entry.senders - serving - (former if is_shared and entry.at_ms else set())
         if not entry.senders or entry.key in progress.sent:  # A key that is left out is forgotten.

@@ -18,7 +18,7 @@ from peer.channels.scan import (
     is_scan_due,
     summarize_agent_home,
 )
-from peer.channels.state_keys import AGENT_NEWS_STAMP, PING_STARTED_AT
+from peer.channels.state_keys import AGENT_NEWS_STAMP, CHAT_LEASED_SINCE, PING_STARTED_AT
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder
 from peer.home.config.channel_settings import PING, has_bot
@@ -73,8 +73,13 @@ def _is_process_needed(tick: Tick) -> bool:
         return False
     if peer.is_resident and has_targets(peer):
         return should_start_resident(peer)
-    has_work = has_bot(peer.settings) or is_scan_due(peer)
+    has_work = has_bot(peer.settings) or is_scan_due(peer) or _holds_lease(peer)
     return has_work and not any(lock.is_held(peer.folder, name) for name in (READ_LOCK, SCAN_LOCK))
+
+
+def _holds_lease(peer: LocalPeer) -> bool:
+    """Return whether this machine reads another's bot, as a standby."""
+    return has_targets(peer) and bool(peer.home.state.list_suffixes(CHAT_LEASED_SINCE))
 
 
 def _start_chat(peer: LocalPeer) -> None:

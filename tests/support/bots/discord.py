@@ -283,6 +283,8 @@ class DiscordServer(LocalServer):
                 response = await self._answer(number, fields)
             case "POST", "channels", _, "messages":
                 response = await self._limit_rate(phone, fields, files)
+            case "PUT", "channels", _, "messages", number, "reactions", emoji, "@me":
+                response = phone._react(number, emoji)
             case "POST", "channels", _, "typing":
                 phone.typing_count += 1
                 response = web.Response(status=204)
@@ -290,6 +292,14 @@ class DiscordServer(LocalServer):
                 body = phone._call(route, fields)
                 response = _refuse(404, 0) if body is None else _reply(body)
         return response
+
+    def _react(self, number: str, emoji: str) -> web.Response:
+        if number not in self._history:
+            return _refuse(404, 10008)
+        counts = {"count": 1, "count_details": {"burst": 0, "normal": 1}, "burst_colors": []}
+        reaction = counts | {"me": True, "me_burst": False, "emoji": {"id": None, "name": emoji}}
+        self._history[number]["reactions"] = [reaction]
+        return web.Response(status=204)
 
     def _call(self, route: tuple[str, ...], fields: Any) -> Any:
         body: Any = None

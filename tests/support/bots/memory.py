@@ -132,6 +132,9 @@ class MemoryBot(Bot):
         name = sender.name if sender else "stranger"
         return empty._replace(invitation=PrivateMessage(event.cursor, event.user, name, text))
 
+    def confirm(self, cursor: str, handle: str) -> None:
+        self._connect()
+
     def wait(self, cursor: str) -> None:
         pass
 

@@ -11,7 +11,7 @@ import click
 from peer.agents.replication.receive import refresh_copies
 from peer.agents.status import list_agents
 from peer.channels.bots.accounts import load_bot_class, open_bot
-from peer.channels.election import list_bots, list_shared_accounts
+from peer.channels.election import find_reader, list_bots, list_shared_accounts
 from peer.channels.wire import Service
 from peer.home.caller import require_user
 from peer.home.config.channel_settings import get_bot_settings
@@ -115,7 +115,7 @@ def list_channels(invocation: Invocation) -> None:
     host = _open_host(invocation)
     refresh_copies(host)
     bots = [
-        {"service": bot.service, "user": bot.user, "reader": reader}
+        {"service": bot.service, "user": bot.user, "reader": find_reader(host, reader, bot)}
         for reader, bot in list_bots(host)
     ]
     people = [
