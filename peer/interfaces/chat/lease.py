@@ -22,8 +22,7 @@ from peer.interfaces.chat.drafts import discard_drafts
 from peer.trust.people import list_joined
 from peer.trust.policy import list_own_machines
 
-_MIN_LEASE_S = 15 * 60
-_LEASE_TICKS = 4  # Without the service, only a tick renews it.
+_LEASE_S = 15 * 60  # The bot's own machine waits this long for a standby that has died.
 
 
 class LeaseKeeper:
@@ -93,11 +92,8 @@ class LeaseKeeper:
     def _update_lease(self, lease: Lease, now_s: int) -> Lease:
         peer, bot = self._chat.peer, self._chat.bot
         left_s = lease.until_s - now_s
-        length_s = max(_LEASE_TICKS * peer.next_tick_ms // 1000, _MIN_LEASE_S)
-        if not self._duty.since_ms:
-            length_s, is_due = 0, left_s > 0
-        else:
-            is_due = left_s < length_s // 2
+        length_s = _LEASE_S if self._duty.since_ms else 0
+        is_due = left_s < length_s // 2 if length_s else left_s > 0
         if not is_due:
             return lease
         if length_s:

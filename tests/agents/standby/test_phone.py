@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import re
+import signal
+import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 
 from peer.channels.bots.base import SendError
 from peer.channels.bots.discord import DiscordBot
 from peer.channels.bots.telegram import TelegramBot
+from peer.home.clock import SystemClock
 from peer.interfaces.chat.reading import keep_reading
 from peer.interfaces.chat.sync import sync_notifications
 from peer.service.tick.channels import CHAT_MODULE
@@ -21,7 +25,8 @@ from tests.support.bots.server import LocalServer
 from tests.support.bots.telegram import TelegramServer
 from tests.support.moves import list_served, take_turns
 from tests.support.polling import wait_until
-from tests.support.standbys import Office
+from tests.support.processes import end_processes, find_processes
+from tests.support.standbys import Office, open_office
 from tests.support.web_client import WebClient
 
 pytestmark = pytest.mark.integration
@@ -109,7 +114,7 @@ def test_phone_approves_the_takeover_from_its_reader_and_loses_no_message(chat: 
     assert not any("stopped responding" in text for text in phone.texts)
     for machine in (office.mini, office.laptop):
         assert "can take over books" in machine("approve").stdout
-        assert "can take over books" in WebClient(machine).log_in().get("/")
+        assert "can take over books" in WebClient(machine, chat.name(machine)).log_in().get("/")
     assert office.mini("channel", "list", "--json").json["bots"][0]["reader"] == "mini"
 
     chat.press(question, "Approve", office.mini)
@@ -129,6 +134,41 @@ def test_phone_approves_the_takeover_from_its_reader_and_loses_no_message(chat: 
     chat.run(1, *office.machines)
     answers = [text.splitlines()[-1] for text in phone.texts if "Answer from books" in text]
     assert (answers, len(chat.list_approvals())) == (["Second", "Third", "Fourth"], 1)
+
+
+@pytest.mark.posix
+def test_service_of_the_standby_reads_the_bot_and_hands_it_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for method in ("wall_ms", "monotonic_ms"):  # The office then ends at the service's real time.
+        read = getattr(SystemClock, method)
+        monkeypatch.setattr(SystemClock, method, lambda clock, read=read: read(clock) - 14 * 60_000)
+    with open_office(tmp_path, monkeypatch) as office, TelegramServer() as phone:
+        chat = OfficeChat(office, phone, monkeypatch)
+        office.prepare()
+        chat.connect(office.server)
+        office.pass_ticks(14 - office.offset_ms // 60_000, office.mini, office.laptop)
+        service = office.mini.start("run", stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        try:
+            wait_until(lambda: phone.has_listener)
+            phone.type("Hello")
+            phone.wait_for("[to books]")
+            wait_until(lambda: "busy" not in office.mini("tick").stdout)
+            phone.press(phone.wait_for("mini can take over books"), "Approve")
+            phone.wait_for("Answer from books")
+            lease = phone.commands["help"]
+            office.server("tick")
+            wait_until(lambda: "busy" not in office.mini("tick").stdout)
+            phone.type("Hello", origin="stranger")  # This ends the long poll.
+            wait_until(lambda: phone.commands["help"] != lease)
+            assert not phone.has_listener
+        finally:
+            service.send_signal(signal.SIGINT)
+            service.wait(60)
+            end_processes(lambda: find_processes(PEER_HOME=office.mini.home))
+        phone.type("/help")
+        chat.scan(office.server)
+        assert any("/reply ID TEXT" in text for text in phone.texts)
 
 
 def test_phone_replaces_the_stewards_machine_as_host_and_reader(
