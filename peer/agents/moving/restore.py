@@ -21,6 +21,7 @@ from peer.agents.definition.directory import DEFINITION_FILE, write_definition
 from peer.agents.definition.editing import keep_spare_definition
 from peer.agents.moving import files
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
+from peer.agents.peers import find_owner
 from peer.agents.replication.copies import COPIES_LOCK, restore_rows
 from peer.agents.routines.folders import list_folder
 from peer.agents.routines.runs import list_open_runs
@@ -41,13 +42,16 @@ from peer.home.storage import Home, open_home_in, state_keys, statistics
 from peer.home.storage.mail.blobs import BLOB_FOLDER, FolderBlobStore
 from peer.home.storage.mail.lasting import LASTING_KINDS
 from peer.home.storage.mail.resending import ResendStore
+from peer.trust.approvals.kinds import TAKEOVER_KIND
+from peer.trust.approvals.store import ApprovalStore
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.escalations import compose_automatic
 from peer.trust.governance.terms import store_term, sync_terms
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.governance.terms import Term
 from soma_protocol.governance.verify_tickets import sign_term
-from soma_protocol.messages import KNOWLEDGE_KINDS
+from soma_protocol.messages import KNOWLEDGE_KINDS, Note
 from soma_protocol.page import ALL, RESTRICTED
 from soma_protocol.records import replace
 
@@ -149,6 +153,8 @@ def _fill_home(host: LocalPeer, plan: MovePlan, standby: Standby | None, databas
             database.state.put(state_keys.PREDECESSOR_KEY, plan.member.keys[-1].key)
             database.state.put(state_keys.DOUBT_AWAITS_ADMISSION, host.clock.wall_ms())
         _record_rivals(agent, host, plan, has_spare=standby is not None)
+        if standby is not None and _is_unasked(host, standby):
+            _announce_takeover(agent, host, plan.member.host)
         if not plan.is_final:
             _end_lost_turn(agent)
             begin_doubt(database, host.clock.wall_ms())
@@ -169,6 +175,25 @@ def _record_rivals(agent: LocalPeer, host: LocalPeer, plan: MovePlan, *, has_spa
     if has_spare and not plan.is_final:
         machines = {entry.host or member.host for entry in member.live_keys}
         add_rivals(home, machines - {host.name}, member.term + 1)
+
+
+def _is_unasked(host: LocalPeer, standby: Standby) -> bool:
+    """Return whether a takeover follows neither a command nor an approval of the owner."""
+    store = host.home[ApprovalStore]
+    approved = store.select(kind=TAKEOVER_KIND, subject=standby.name, state="approved")
+    return host.is_ticking and not (standby.loss and approved)
+
+
+def _announce_takeover(agent: LocalPeer, host: LocalPeer, machine: str) -> None:
+    """Queue the agent's note that tells its owner of a takeover from a machine (STANDBY-9)."""
+    text = f"{agent.name} has lost its machine, and continues on {host.name}."
+    if machine != host.name:
+        text = (
+            f"{machine} seems dead, so {agent.name} continues on {host.name}. Its changing calls "
+            f"need your approval until {machine} has stopped it."
+        )
+    item = compose_automatic(agent, Note(text=text))
+    agent.home.sent.add([item], find_owner(host), host.clock.wall_ms())
 
 
 def _sign_term(host: LocalPeer, agent: LocalPeer, plan: MovePlan, standby: Standby) -> None:

@@ -1,14 +1,13 @@
 """Ask the owner whether a standby is to take over, if it may not do so unasked (STANDBY-4).
 
 Any machine of the owner can decide, and no steward's key is needed. The approval is bound to one
-silence of the host and to the grants that it shows. After an unasked takeover, the owner is told.
+silence of the host and to the grants that it shows.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.agents.peers import find_owner
 from peer.agents.standby_record import Standby, list_standbys
 from peer.home.local_peer import LocalPeer
 from peer.trust.approvals.kinds import (
@@ -21,9 +20,7 @@ from peer.trust.approvals.kinds import (
 )
 from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.escalations import compose_automatic
 from soma_protocol.errors import UsageError
-from soma_protocol.messages import Note
 from soma_protocol.records import replace
 
 
@@ -45,18 +42,6 @@ def build_takeover(host: LocalPeer, standby: Standby) -> Approval:
     if not is_revoked:
         notes.append(f"its changing calls then need your approval until {machine} has stopped it")
     return replace(approval, notes=tuple(notes), needs_terminal=bool(standby.wider_grants))
-
-
-def announce_takeover(host: LocalPeer, machine: str, agent: LocalPeer) -> None:
-    """Queue the note about an unasked takeover from a machine, in the agent's new home."""
-    text = f"{agent.name} has lost its machine, and continues on {host.name}."
-    if machine != host.name:
-        text = (
-            f"{machine} seems dead, so {agent.name} continues on {host.name}. Its changing calls "
-            f"need your approval until {machine} has stopped it."
-        )
-    item = compose_automatic(agent, Note(text=text))
-    agent.home.sent.add([item], find_owner(host), host.clock.wall_ms())
 
 
 def is_takeover_denied(host: LocalPeer, standby: Standby) -> bool:
