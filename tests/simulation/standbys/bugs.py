@@ -29,7 +29,7 @@ CATCHES = (
             "[]",
         ),
         "doubled call",
-        1,
+        7,
     ),
     Catch(
         _make_bug(
@@ -40,7 +40,7 @@ CATCHES = (
             "pass",
         ),
         "lost message",
-        1,
+        7,
     ),
     Catch(
         _make_bug(
@@ -51,7 +51,7 @@ CATCHES = (
             "()",
         ),
         "lost call",
-        1,
+        5,
     ),
     Catch(
         _make_bug(
@@ -73,6 +73,6 @@ CATCHES = (
             "if True:",
         ),
         "blind takeover",
-        1,
+        6,
     ),
 )

@@ -57,6 +57,9 @@ class _Run:
         if running:
             if rng.roll_permille(350):
                 self._shop.place_order(rng.choice(ORDER_KINDS), rng.choice(running))
+            has_rivals = sum(machine.state == "up" for machine in world.list_hosts()) > 1
+            if has_rivals and rng.fork("mail").roll_permille(500):  # Both sides will see it.
+                self._shop.place_order("mail", running[0])
             if rng.roll_permille(500):
                 self._owner.decide_approvals(rng.choice(running))
             self._repeat_move()
