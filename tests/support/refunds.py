@@ -16,8 +16,8 @@ from tests.support.standbys import Office
 def refund(turn: Turn) -> str:
     """Refund the order that a request or a reminder names, also in a continuation."""
     continued = (cause.message for cause in turn.briefing.causes if cause.message)
-    runs = (cause for cause in turn.briefing.causes if cause.routine)
-    texts = " ".join(source.text for source in (*turn.messages, *continued, *runs))
+    runs = [cause.text for cause in turn.briefing.causes if cause.routine]
+    texts = " ".join([*(message.text for message in (*turn.messages, *continued)), *runs])
     for data in dict.fromkeys(re.findall(r'\{"order": "[^"]*"\}', texts)):
         turn.call("shop", "POST", "/refunds", data=data)
     return "Refunded."

@@ -47,7 +47,7 @@ def test_calls_that_wait_for_news_count_towards_their_limit(prepared):
     """STANDBY-7."""
     office, server = prepared, prepared.server
     path = office.directory / "agent.toml"
-    rule = '{call = "POST /refunds", per_day = 1, fields = {order = {match = "?"}}}'
+    rule = '{call = "POST /refunds", per_day = 1, fields = {order = {match = ["A", "B"]}}}'
     path.write_text(path.read_text().replace('"POST /refunds"', rule))
     server("agent", "add", "books", str(office.directory), "--yes")
     ask_refund(office, "A")

@@ -233,7 +233,7 @@ def test_denial_keeps_calls_held_until_the_old_host_is_revoked(prepared):
 def test_each_of_repeated_takeovers_awaits_its_own_report(prepared):
     """STANDBY-5, STANDBY-6."""
     office = prepared
-    made = []
+    made: list[str] = []
     for number, host in enumerate([office.mini, office.server, office.mini]):
         office.ask("Hello.")
         take_over(office, host)
@@ -265,6 +265,7 @@ def test_takeover_that_never_ran_is_reported_too(prepared):
 def sign_only(host, plan, request_id):
     """Take over, but leave the home as a kill just after the term's publication would."""
     standby = find_standby(host, "books")
+    assert standby is not None
     restore_agent(host, plan, request_id)
     clear_identity(host, "books")
     with host.home.transaction():
