@@ -566,7 +566,19 @@ class _Simulation:
             self._wake(machine.agent, 0)
         elif had_agent:
             self._work.withdraw_calls(machine.place)
+        if machine.agent is not None and not had_agent:
+            # Real teammates would read the term within minutes, and send their messages again.
+            cluster = self._clusters[machine.peer.identity.cluster]
+            for delay_ms in (DELIVERY_MS, MACHINE_INTERVAL_MS + DELIVERY_MS):
+                self._schedule(self._now_ms + delay_ms, partial(self._wake_all, cluster))
+        for other in pair.machines if machine is pair.host else ():
+            if other is not machine:  # A real service reads a heartbeat soon after it is written.
+                self._wake(other.node, DELIVERY_MS)
         self._wake(machine.node, None)
+
+    def _wake_all(self, cluster: SimulatedCluster) -> None:
+        for node in cluster.nodes.values():
+            self._wake(node, 0)
 
     def _tick(self, node: Node) -> bool:
         """Tick a peer, with the other identity of a bridge. Return whether its folder worked."""

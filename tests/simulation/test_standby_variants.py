@@ -81,14 +81,13 @@ def run_shop(
 
 
 def test_cut_off_host_works_on_and_each_refund_is_made_once(tmp_path: Path) -> None:
-    refunded = {"call": "POST /refunds", "connection": "shop"}
     result, refunds = run_shop(
         tmp_path,
         [order("a", "1m"), order("b", "6m"), order("c", "30m"), order("d", "70m")],
         Fault("5m", "1h", "books", cut_off=True),
         duration="2h",
         expectations=[
-            *(Expectation(about=name, **refunded) for name in "abcd"),
+            *(Expectation(about=name, call="POST /refunds", connection="shop") for name in "abcd"),
             Expectation(about="c", answer_has="Refunded"),
             Expectation(agent="books", done_by="2h"),
             Expectation(about="c", no_call="reply", connection="mail"),
@@ -123,10 +122,11 @@ def test_second_fault_stops_the_new_host_and_the_agent_returns(tmp_path: Path) -
 
 def test_agent_without_its_sandbox_needs_an_approval(tmp_path: Path) -> None:
     fault = Fault("1m", agent="books")
-    result, _ = run_shop(tmp_path, [], fault, keys="sandbox = false", duration="30m")
+    result, _ = run_shop(tmp_path, [], fault, keys="sandbox = false", duration="35m")
     assert [(each.is_asked, each.reason) for each in result.takeovers] == [
         (True, "it has no sandbox")
     ]
+    assert result.takeovers[0].declared_dead_s // 60 == 15  # The first tick after twelve minutes.
 
 
 def test_outage_of_the_folder_causes_no_takeover(tmp_path: Path) -> None:
