@@ -9,7 +9,8 @@
 // use. It allows one process at a time, and has no attachments, expiry, erasure, repair, votes, links or
 // tasks. It validates only the fields it uses, admits no joiners, and does not detect or restore missing
 // steward documents or admissions. It refuses to run under delegations or a policy, and treats a pause as
-// a halt. It does not implement resets, and ROOT must name the first root.
+// a halt. It sees a takeover only once a roster has absorbed it. It does not implement resets,
+// and ROOT must name the first root.
 import crypto from "node:crypto";
 import fs from "node:fs";
 import path from "node:path";

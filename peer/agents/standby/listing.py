@@ -49,9 +49,11 @@ def review_listing(host: LocalPeer, member: Member, standby: Standby) -> bool:
         if ticket_files.fetch_file(host.share, path) is not None:
             with suppress(MissingError):
                 host.share.remove(path)
-    elif roster and not find_spare_card(host.share, roster, member, host.name):
-        with suppress(HomeError):  # The readiness check reports a missing key.
-            publish_spare_card(host, member.name)
+    elif roster:
+        card = find_spare_card(host.share, roster, member, host.name)
+        if card is None or card.key != standby.key:
+            with suppress(HomeError):  # The readiness check reports a missing key.
+                publish_spare_card(host, member.name)
     return True
 
 

@@ -204,11 +204,17 @@ def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
 def find_spared_agent(host: LocalPeer, name: str) -> Member | None:
     """Return an agent that belongs to another machine and has, or will get, this one as standby.
 
+    The standby of a revoked agent is ended instead.
+
     Raises:
         SomaError: The agent has yet to step down here, or the shared folder cannot be read.
     """
     member = refresh_roster(host).get_member(name)
     if member is None:
+        return None
+    if not member.active:  # The command then concerns the copy.
+        if find_standby(host, name):
+            end_standby(host, member)
         return None
     if must_step_down(host, member):
         tick_peer(host)  # The new host also needs the report of its stop.
@@ -218,7 +224,7 @@ def find_spared_agent(host: LocalPeer, name: str) -> Member | None:
         return member
     is_running = get_agent_folder(host, name) in list_agent_folders(host.folder)
     # A key that is active beside a spare one has signed its term, but not finished its takeover.
-    is_hosted = is_running or (member.active and member.host == host.name and not member.spare)
+    is_hosted = is_running or (member.host == host.name and not member.spare)
     return member if find_standby(host, name) and not is_hosted else None
 
 

@@ -1,4 +1,4 @@
-"""Read the terms of the agents that have a standby, and write back missing ones (TERM-4).
+"""Read the terms of the agents that have a standby, and write back missing ones (SPARE-4).
 
 `soma_protocol.governance.terms` describes the protocol. A home keeps the highest term of each key,
 in the table of the admissions.

@@ -434,7 +434,7 @@ class Member:
 
 
 def _has_valid_spare(member: Member) -> bool:
-    """Return whether a member has no spare key, or one as TERM-1 describes."""
+    """Return whether a member has no spare key, or one as SPARE-1 describes."""
     if member.spare is None:
         return True
     states = [entry.state for entry in member.live_keys]

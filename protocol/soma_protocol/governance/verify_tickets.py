@@ -131,13 +131,13 @@ def verify_term(data: bytes, roster: Roster) -> Term:
     """Verify a term of one of a roster's agents.
 
     Raises:
-        RuleError: ENV-* or TERM-2.
+        RuleError: ENV-* or SPARE-2.
     """
     envelope = parse_envelope(data, (TERM,), limits.admission_bytes_max)
-    term = wire.validate(Term, envelope.body, "TERM-2")
+    term = wire.validate(Term, envelope.body, "SPARE-2")
     if len(envelope.signatures) != 1 or not envelope.is_signed_by(term.key):
-        raise RuleError("TERM-2", "the term is not signed by the key that it names")
+        raise RuleError("SPARE-2", "the term is not signed by the key that it names")
     agent = roster.get_member(term.agent)
     if term.network != roster.network or not (agent and agent.get_key_state(term.key)):
-        raise RuleError("TERM-2", "the term is for another network, or not by a key of its agent")
+        raise RuleError("SPARE-2", "the term is for another network, or not by a key of its agent")
     return term

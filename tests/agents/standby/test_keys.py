@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from peer.bus.delivery.card import build_card
 from peer.home import keys
 from peer.home.encryption.keyring import get_hold_reason
 from peer.trust.governance.authorization import get_authorization
@@ -60,7 +61,7 @@ def publish_term(office, machine, number, *, signer=None, **changes):
 
 
 def test_steward_machine_lists_a_confirmed_spare_key_by_itself(office):
-    """STANDBY-1, TERM-1."""
+    """STANDBY-1, SPARE-1."""
     card = office.laptop.share / layout.spare_card_path("mini", "books")
     ask_to_stand_by(office.mini)
     card.unlink()
@@ -116,7 +117,7 @@ def test_spare_key_waits_until_every_member_is_upgraded(office, monkeypatch):
 
 @pytest.mark.parametrize("number", [None, limits.int_abs_max])
 def test_revoking_the_host_leaves_the_agent_and_its_mail_with_the_standby(office, number):
-    """STANDBY-8, TERM-3."""
+    """STANDBY-8, SPARE-3."""
     laptop, mini = office.laptop, office.mini
     office.pretend_sandbox()
     office.prepare()
@@ -141,7 +142,7 @@ def test_revoking_the_host_leaves_the_agent_and_its_mail_with_the_standby(office
 
 @pytest.mark.parametrize("is_seen", [False, True])
 def test_revoking_a_standby_that_has_signed_a_term_returns_the_agent(office, is_seen):
-    """STANDBY-8, TERM-3."""
+    """STANDBY-8, SPARE-3."""
     office.pretend_sandbox()
     office.prepare()
     if is_seen:
@@ -206,7 +207,7 @@ def test_removal_on_the_standby_ends_only_the_standby(office, name):
 
 
 def test_move_to_a_third_machine_keeps_the_standby(office):
-    """STANDBY-8, TERM-3."""
+    """STANDBY-8, SPARE-3."""
     office.pretend_sandbox()
     office.prepare()
     take_over(office, office.mini, office.laptop)
@@ -220,7 +221,7 @@ def test_move_to_a_third_machine_keeps_the_standby(office):
 
 
 def test_invalid_terms_change_nothing_and_a_deleted_one_returns(office):
-    """TERM-2, TERM-4."""
+    """SPARE-2, SPARE-4."""
     office.prepare()
     publish_term(office, office.mini, 1, network="0" * 64)
     publish_term(office, office.mini, 2, agent="server")
@@ -256,3 +257,64 @@ def test_new_key_of_a_stolen_host_leaves_the_agent_with_the_standby(office):
     assert list_live_keys(office) == {"server": "active", "mini": "spare"}
     office.laptop("member", "admit", "server", "--compromised")
     assert list_live_keys(office) == {"mini": "active"}
+
+
+def test_passphrase_is_reported_and_the_named_command_lists_the_key(office):
+    """STANDBY-1."""
+    secret = office.laptop.base / "secret"
+    secret.write_text("correct horse battery staple")
+    secret.chmod(0o600)
+    office.laptop("steward", "protect", "--new-passphrase-file", str(secret))
+    ask_to_stand_by(office.mini)
+    office.pass_ticks(2)
+    [note] = [message["text"] for message in office.mini("inbox", "--json").json]
+    assert "needs its passphrase; run `peer member admit books`" in note
+    office.laptop("member", "admit", "books", "--passphrase-file", str(secret))
+    assert list_live_keys(office) == {"server": "active", "mini": "spare"}
+    assert "its passphrase" not in office.laptop.run(["status"]).stdout
+
+
+def test_approval_of_a_spare_key_lists_no_other_key(office):
+    """STANDBY-1."""
+    ask_to_stand_by(office.mini)
+    other = Signer(bytes(32))
+    with office.mini.open("mini") as host:
+        identity = replace(host.identity, name="books", key=other.key)
+        card = build_card(identity, other, host.clock, None, ("mini", host.signer), is_spare=True)
+    (office.laptop.share / layout.spare_card_path("mini", "books")).write_bytes(card)
+    assert list_live_keys(office) == {"server": "active"}
+    office.pass_ticks(1, office.mini)
+    assert load_roster(office).get_member("books").spare.key != other.key
+
+
+def test_standby_that_has_lost_its_key_names_the_command_that_ends_it(office):
+    """STANDBY-8."""
+    office.prepare()
+    next(office.mini.home.glob(f"peers/books.*/{keys.KEY_FILE}")).unlink()
+    command = office.mini("agent", "remove", "books", "--json").json["revoke_command"]
+    office.laptop(*command.split()[1:])
+    assert list_live_keys(office) == {"server": "active"}
+
+
+def test_agent_that_is_added_again_has_no_standby_until_it_is_prepared(office):
+    """STANDBY-8."""
+    office.prepare()
+    office.mini("member", "repair")
+    office.server("member", "repair")
+    office.pass_ticks(1)
+    assert list_live_keys(office) == {"server": "active", "mini": "spare"}
+    office.server("agent", "remove", "books")
+    office.server.add_agent("books")
+    office.laptop("member", "admit", "books")
+    office.pass_ticks(2)
+    assert not has_key(office.mini)
+    office.prepare()
+    assert list_live_keys(office) == {"server": "active", "mini": "spare"}
+
+
+def test_removal_on_the_standby_of_a_revoked_agent_deletes_the_key_and_the_copy(office):
+    """STANDBY-8."""
+    office.prepare()
+    office.laptop("member", "revoke", "books")
+    assert "copy of books is deleted" in office.mini("agent", "remove", "books", "--yes").stdout
+    assert not has_key(office.mini)

@@ -1,10 +1,13 @@
-"""A linked cluster follows a takeover that no roster has absorbed."""
+"""Linked clusters and other implementations follow an agent that has a standby."""
 
 from __future__ import annotations
+
+import shutil
 
 import pytest
 
 from peer.trust.governance.remote_members import get_remote_member
+from tests.interop.node import run_node
 from tests.support.agent_machines import Machine
 from tests.support.links import link_clusters
 
@@ -12,7 +15,7 @@ pytestmark = pytest.mark.integration
 
 
 def test_linked_cluster_reaches_and_verifies_an_agent_on_its_standby(office, tmp_path):
-    """TERM-4, LINK-18, LINK-20."""
+    """SPARE-4, LINK-18, LINK-20."""
     laptop, mini = office.laptop, office.mini
     plant = Machine(tmp_path / "plant")
     plant.base.mkdir()
@@ -42,4 +45,19 @@ def test_linked_cluster_reaches_and_verifies_an_agent_on_its_standby(office, tmp
     chain.write_bytes(earlier_chain)
     plant("send", "books@lab", "Again.")
     with plant.open("lee") as peer:
-        assert get_remote_member(peer, "books@lab").host == "mini"
+        agent = get_remote_member(peer, "books@lab")
+    assert agent is not None
+    assert agent.host == "mini"
+
+
+@pytest.mark.skipif(not shutil.which("node"), reason="needs Node")
+def test_nodejs_peer_accepts_a_roster_with_a_spare_key(office):
+    """SPARE-1."""
+    laptop = office.laptop
+    office.prepare()
+    root = laptop("network", "show", "--json").json["root"]
+    card = run_node(laptop, "join", str(laptop.share), "node", root)
+    laptop("member", "admit", "node", "--fingerprint", card["fingerprint"])
+    office.pass_ticks(1)
+    result = run_node(laptop, "tick")
+    assert (result["refused"], "books@lab" in result["heard"]) == ({}, True)

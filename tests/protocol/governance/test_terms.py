@@ -29,8 +29,10 @@ OFFICE = replace(
 
 
 def make_term(host: str, number: int, *, resigns: bool | None = None) -> Term:
-    fields = {"number": number, "at": 0, "copy_at": 0}
-    return Term(network=NETWORK, agent="books", key=f"on {host}", resigns=resigns, **fields)
+    key = f"on {host}"
+    return Term(
+        network=NETWORK, agent="books", key=key, number=number, at=0, copy_at=0, resigns=resigns
+    )
 
 
 def elect(roster: Roster, terms: list[Term], *revoked: str) -> Roster:
@@ -39,7 +41,7 @@ def elect(roster: Roster, terms: list[Term], *revoked: str) -> Roster:
 
 
 def test_result_is_independent_of_the_order_of_terms_and_of_their_absorption() -> None:
-    """TERM-3, FORMAT-360."""
+    """SPARE-3, FORMAT-360."""
     for seed in range(300):
         random = Random(seed)
         terms = [make_term("ba"[index % 2], index + 1) for index in range(random.randrange(6))]
@@ -63,7 +65,7 @@ def test_result_is_independent_of_the_order_of_terms_and_of_their_absorption() -
 
 
 def test_each_roster_leaves_room_above_the_highest_possible_term() -> None:
-    """TERM-3."""
+    """SPARE-3."""
     stolen = [make_term("b", limits.int_abs_max)]
     absorbed = elect(OFFICE, stolen)
     assert absorbed.members[-1].term == limits.term_lead_max
@@ -71,7 +73,7 @@ def test_each_roster_leaves_room_above_the_highest_possible_term() -> None:
 
 
 def test_machine_of_another_user_cannot_take_over() -> None:
-    """TERM-3."""
+    """SPARE-3."""
     first, second, agent = OFFICE.members
     roster = replace(OFFICE, members=(first, replace(second, roles=()), agent))
     assert elect(roster, [make_term("b", 1)]).members[-1].host == "a"
@@ -88,5 +90,5 @@ def test_machine_of_another_user_cannot_take_over() -> None:
     ],
 )
 def test_roster_with_a_misplaced_spare_key_is_inconsistent(agent: Member) -> None:
-    """TERM-1."""
+    """SPARE-1."""
     assert "spare key" in (replace(OFFICE, members=(agent,)).find_inconsistency() or "")

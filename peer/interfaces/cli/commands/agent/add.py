@@ -344,7 +344,7 @@ def _remove_standby(
 ) -> None:
     name = member.name
     command = remove_standby(host, member, open_steward(invocation, host, passphrase_file))
-    value = {
+    value: dict[str, object] = {
         "name": name,
         "directory": None,
         "dropped_messages": 0,
@@ -356,7 +356,7 @@ def _remove_standby(
         f"{host.name} is no longer the standby of {output.bold(name)}",
         "its spare key and its secrets are deleted here, and its copy stays",
     ]
-    if member.active and member.host != host.name:
+    if member.host != host.name:
         lines.append(f"to remove {name} itself, run this on {member.host}")
     if command:
         lines.append("its key was missing, so it is listed until a steward runs:")
