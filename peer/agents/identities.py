@@ -76,8 +76,18 @@ def clear_identity(host: LocalPeer, name: str) -> None:
     folder = get_agent_folder(host, name)
     kept = {HOST_FILE, keys.KEY_FILE, _SETTINGS_FILE}
     kept.update(map(os.path.basename, list_token_files(folder)))
-    for entry in {*os.listdir(folder)} - kept if os.path.isdir(folder) else ():
+    entries = {*os.listdir(folder)} - kept if os.path.isdir(folder) else ()
+    for entry in sorted(entries, key=paths.DATABASE_FILE.__eq__):  # That marks a killed call.
         delete_tree(os.path.join(folder, entry))
+
+
+def finish_clearing(host: LocalPeer, name: str) -> None:
+    """Delete the database and the turns that a kill has left in a standby's identity directory."""
+    folder = get_agent_folder(host, name)
+    if os.path.exists(os.path.join(folder, paths.DATABASE_FILE)):
+        with lock_agents(host):
+            if not os.path.exists(os.path.join(folder, "identity.json")):
+                clear_identity(host, name)
 
 
 def _stop_agent(host: LocalPeer, name: str) -> None:

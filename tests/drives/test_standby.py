@@ -5,6 +5,7 @@ Only a user's commands are typed. These tests are slow and run only in `make dri
 
 from __future__ import annotations
 
+import os
 import re
 import tempfile
 import time
@@ -20,6 +21,7 @@ from tests.drives.syncthing import disconnect, list_conflicts, reconnect, wait_f
 from tests.engines.sandbox.support import require_sandbox
 from tests.support import homes
 from tests.support.polling import wait_until
+from tests.support.processes import find_processes
 
 pytestmark = [pytest.mark.slow, pytest.mark.posix, pytest.mark.timeout(1800)]
 Report = Callable[[str], None]
@@ -157,7 +159,8 @@ def test_each_refund_is_made_once_or_held_while_the_host_is_cut_off(shop: Synced
     for _ in range(4):
         pass_interval(shop, shop.machines)
     held = list_held_orders(laptop)
-    assert (shop.count_refunds(), held.keys()) == (refunds, {*mailed, 100})
+    assert shop.count_refunds() == refunds
+    assert held.keys() == {*mailed, 100}
     for order, approval_id in held.items():
         laptop("approve", approval_id, *(["--deny"] if order in refunds else []))
     pass_interval(shop, shop.machines)
@@ -168,7 +171,37 @@ def test_each_refund_is_made_once_or_held_while_the_host_is_cut_off(shop: Synced
     for machine in shop.machines:
         assert (machine.list_problems(), machine.list_approvals()) == ([], [])
         assert machine.describe_agent()["machine"] == "mini"
-    assert sorted(server.describe_agent()["copies"]["machines"]) == ["kay", "laptop"]
+    assert sorted(mini.describe_agent()["copies"]["machines"]) == ["kay", "laptop"]
+
+
+def test_service_ends_a_running_turn_when_the_term_arrives(shop: SyncedShop) -> None:
+    """STANDBY-6."""
+    server, laptop, mini = shop.machines
+    shop.shift_clocks(0)
+    shop.set_up("5m", mini)
+    disconnect([server.syncthing])
+    for _ in range(4):
+        pass_interval(shop, [laptop, mini])
+    assert mini.describe_agent()["machine"] == "mini"
+    server("config", "set", "schedule.cron", "6h")
+    server.start_daemon(is_forked=False)
+    sleep = ("sleep", f"900.{os.getpid()}")
+    (server.books / "slow").touch()  # The standby later serves the same request, but quickly.
+    server("send", "books", f"Run `test -e slow && {' '.join(sleep)}`!")
+    wait_for(lambda: find_processes(*sleep))
+
+    reconnect([machine.syncthing for machine in shop.machines])
+    shop.sync()
+    wait_until(server.describe_agent, satisfies=lambda agent: not agent["is_local"])
+    wait_until(lambda: not any(server.directory.glob(".local/**/peers/books.*/home.db")))
+    assert not find_processes(*sleep)
+
+    def list_rivals() -> list[str]:
+        mini.tick()
+        return list(mini.describe_agent()["rival_hosts"])
+
+    wait_for(list_rivals, lambda rivals: not rivals)
+    assert server.list_problems() == []
 
 
 def test_laptop_that_wakes_without_a_network_does_not_take_over(shop: SyncedShop) -> None:

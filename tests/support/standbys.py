@@ -44,7 +44,7 @@ class Office(Shop):
         monkeypatch.setattr("peer.agents.standby.readiness.is_scheduled", lambda _: True)
         super().__init__(base, monkeypatch, url, requests)
         self.mini = self.laptop.invite("mini", "--mine")
-        self.machines = (self.server, self.laptop, self.mini)
+        self.machines: tuple[Machine, ...] = (self.server, self.laptop, self.mini)
         self.pass_ticks(1)
 
     def pretend_sandbox(self) -> None:

@@ -75,6 +75,7 @@ def _review_agent(host: LocalPeer, name: str) -> None:
     if identities.get_agent_folder(host, name) in list_agent_folders(host.folder):
         identities.forget_standby(host, name)  # A kill has interrupted the end of a move.
     elif review_listing(host, member, stored):
+        identities.finish_clearing(host, name)
         _watch_host(host, member, report_unused_term(host, member, stored))
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from peer.agents.connections.states import SENDER_LOCK
 from peer.agents.identities import lock_agents
-from peer.agents.turns.store import TurnStore
+from peer.agents.runner.launcher import has_due_process
 from peer.home import lock
 from peer.service.daemon.loop import DaemonLoop
 from peer.service.daemon.watcher import NullNotifier
@@ -100,7 +100,7 @@ def test_message_for_the_agent_of_a_dead_host_starts_the_takeover(prepared, monk
     started = []
     monkeypatch.setattr(
         "peer.agents.runner.launcher.start_turn",
-        lambda agent, _: started.append(agent.home[TurnStore].list_causes("pending")),
+        lambda agent, _: started.append(has_due_process(agent)),
     )
 
     def ask() -> None:
