@@ -60,7 +60,7 @@ def list_paired_keys(roster: Roster) -> list[MemberKey]:
 
 
 def apply_terms(roster: Roster, terms: Iterable[Term], trust: Trust) -> Roster:
-    """Return a roster in which each agent's unrevoked key with the highest term is active (SPARE-3).
+    """Return a roster in which each agent's valid key with the highest term is active (SPARE-3).
 
     Args:
         roster: A signed roster, or the draft of one.
