@@ -6,6 +6,7 @@ from contextlib import closing
 
 import pytest
 
+from peer.home.git_remote.mirror import open_mirror
 from tests.support.agent_machines import Machine
 from tests.support.moves import list_served
 from tests.support.servers.git_servers import https_server
@@ -30,6 +31,13 @@ def remote(request, tmp_path):
 @pytest.fixture
 def pair(remote, tmp_path, monkeypatch):
     """Yield an office of two machines, whose laptop is the standby, with an open request."""
+    run = Machine.run
+
+    def run_as_new_process(*arguments, **options):
+        open_mirror.cache_clear()  # Otherwise a command would reuse the previous one's fetch.
+        return run(*arguments, **options)
+
+    monkeypatch.setattr(Machine, "run", run_as_new_process)
     monkeypatch.setattr(Machine, "share", remote[0])
     with open_office(tmp_path, monkeypatch) as office:
         office.pretend_sandbox()
