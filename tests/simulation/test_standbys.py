@@ -13,25 +13,25 @@ from tests.simulation.standbys.bugs import CATCHES, Catch
 from tests.simulation.standbys.run import format_totals, run_seeds
 
 SEEDS = range(1, 201)
-# The campaign proves nothing without these events. Each is about half of the present total.
+# The campaign proves nothing without these events.
 MIN_COUNTS = {
-    "unasked takeover": 1,
-    "approved takeover": 1,
-    "repeated takeover": 1,
-    "killed takeover": 1,
-    "killed step down": 1,
-    "call approved": 1,
-    "call denied": 1,
-    "rival approved": 1,
-    "death": 1,
-    "partition": 1,
-    "sleep": 1,
-    "clock offset": 1,
-    "move": 1,
-    "halt": 1,
-    "pause": 1,
-    "nas": 1,
-    "synchronised folder": 1,
+    "unasked takeover": 80,
+    "approved takeover": 25,
+    "repeated takeover": 35,
+    "killed takeover": 10,
+    "killed step down": 10,
+    "call approved": 400,
+    "call denied": 60,
+    "rival approved": 25,
+    "death": 130,
+    "partition": 130,
+    "sleep": 45,
+    "clock offset": 10,
+    "move": 5,
+    "halt": 5,
+    "pause": 3,
+    "nas": 40,
+    "synchronised folder": 80,
 }
 each_bug = pytest.mark.parametrize("catch", CATCHES, ids=lambda catch: catch.bug.name)
 

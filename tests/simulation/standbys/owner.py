@@ -56,6 +56,10 @@ class Owner:
             else:
                 self._world.log("refused decision", result.stderr.strip())
 
+    def forget_decisions(self) -> None:
+        """Decide again if asked. A decision is void if the agent has moved before it arrived."""
+        self._decided_ids.clear()
+
     def _judge(self, approval: Approval) -> bool | None:
         """Return whether to approve, or None to wait."""
         kind = _get_kind(approval)

@@ -79,6 +79,8 @@ class _Run:
         was_settled = False
         for number in range(_MAX_QUIET_ROUNDS):
             self._faults.end_due(ends_all=True)
+            if number == _MAX_QUIET_ROUNDS // 2:
+                self._owner.forget_decisions()
             self._repeat_move()
             running = [machine for machine in world.machines if machine.state == "up"]
             self._owner.decide_approvals(running[number % len(running)])
