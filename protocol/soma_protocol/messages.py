@@ -585,11 +585,12 @@ class StoppedCall:
 
 @record(kw_only=True)
 class StoppedReminder:
-    """An unfinished reminder: a `digest` that is the same on each machine, its time and `depth`."""
+    """An unfinished reminder: its `digest`, its time, and the delay with which it was set, or 0."""
 
     digest: ItemId
     text: Text
     due_at: Millis
+    delay_ms: Millis
     depth: Count
 
 

@@ -33,6 +33,7 @@ def export_reminders(agent: LocalPeer) -> tuple[tuple[StoppedReminder, ...], lis
             digest=compute_reminder_digest(reminder.name, reminder.added_at),
             text=reminder.text,
             due_at=reminder.next_at,  # It is 0 during an unfinished run.
+            delay_ms=reminder.delay_ms,
             depth=reminder.depth,
         )
         size_bytes = len(canonical.encode(wire.dump(entry)))
@@ -50,12 +51,15 @@ def inherit_reminders(agent: LocalPeer, reminders: Sequence[StoppedReminder]) ->
     """Set the reminders of a report, whose calls no rule covers. Requires a transaction."""
     now_ms = agent.clock.wall_ms()
     for reminder in reminders[:MAX_REMINDERS]:
+        # The old host's clock may have been ahead.
+        latest_ms = now_ms + min(reminder.delay_ms or MAX_DELAY_MS, MAX_DELAY_MS)
         routine = StoredRoutine(
             f"reminder-{reminder.digest[:8]}",
             reminder.text[:MAX_TEXT_CHARS],
             set_by="agent",
             added_at=now_ms,
-            next_at=min(max(reminder.due_at, now_ms), now_ms + MAX_DELAY_MS),
+            next_at=min(max(reminder.due_at, now_ms), latest_ms),
+            delay_ms=reminder.delay_ms,
             computed_at=now_ms,
             zone=agent.settings.schedule.zone,
             depth=reminder.depth,
