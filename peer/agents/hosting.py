@@ -97,7 +97,7 @@ from soma_protocol.errors import (
     SomaError,
     UsageError,
 )
-from soma_protocol.governance.documents import Roster
+from soma_protocol.governance.documents import ENDED_STATES, Roster
 from soma_protocol.messages import Note
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import verify_card
@@ -439,7 +439,7 @@ def join_agent(
     is_complete = folder in list_agent_folders(host.folder)
     member = network.roster.get_member(name)
     # A revoked key cannot return, so the agent starts again as a new peer.
-    is_usable = is_complete and get_key_state(member, folder) not in ("retired", "compromised")
+    is_usable = is_complete and get_key_state(member, folder) not in ENDED_STATES
     if not (is_usable or uses_spare):
         delete_identity(host, name)
         create_key(host, name)

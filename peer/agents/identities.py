@@ -15,6 +15,7 @@ from peer.agents.runner.launcher import TURN_LOCK
 from peer.agents.standby_record import find_standby
 from peer.home import keys, lock
 from peer.home.agent_facts import HOST_FILE, list_agent_folders
+from peer.home.config.settings import SETTINGS_FILE
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import list_token_files
 from peer.home.storage import paths, state_keys
@@ -26,7 +27,6 @@ from soma_protocol.governance.documents import Member
 from soma_registry import layout
 
 _AGENTS_LOCK = "agents.lock"  # In the directory of a home's peers.
-_SETTINGS_FILE = "settings.toml"
 
 
 def lock_agents(host: LocalPeer) -> AbstractContextManager[None]:
@@ -44,6 +44,11 @@ def get_agent_folder(host: LocalPeer, name: str) -> str:
     assert host.folder is not None
     home = paths.get_home_root(host.folder)
     return paths.get_identity_dir(home, "peers", host.full_address(name), host.identity.network)
+
+
+def has_agent(host: LocalPeer, name: str) -> bool:
+    """Return whether a machine has an agent as a peer, even one that runs elsewhere by now."""
+    return get_agent_folder(host, name) in list_agent_folders(host.folder)
 
 
 def get_key_state(member: Member | None, folder: str) -> str | None:
@@ -74,7 +79,7 @@ def clear_identity(host: LocalPeer, name: str) -> None:
     """Do the same as `delete_identity`, but keep the key, the secrets and the settings."""
     _stop_agent(host, name)
     folder = get_agent_folder(host, name)
-    kept = {HOST_FILE, keys.KEY_FILE, _SETTINGS_FILE}
+    kept = {HOST_FILE, keys.KEY_FILE, SETTINGS_FILE}
     kept.update(map(os.path.basename, list_token_files(folder)))
     entries = {*os.listdir(folder)} - kept if os.path.isdir(folder) else ()
     for entry in sorted(entries, key=paths.DATABASE_FILE.__eq__):  # That marks a killed call.
@@ -116,6 +121,6 @@ def forget_standby(host: LocalPeer, name: str) -> None:
 def delete_standby(host: LocalPeer, name: str) -> None:
     """Delete the spare key and the secrets that a machine keeps for an agent."""
     with lock_agents(host):
-        if get_agent_folder(host, name) not in list_agent_folders(host.folder):
+        if not has_agent(host, name):
             delete_identity(host, name)
         forget_standby(host, name)

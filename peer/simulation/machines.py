@@ -22,7 +22,7 @@ from peer.agents.standby.preparation import prepare_standby
 from peer.agents.standby_record import find_standby
 from peer.agents.turn import TurnFunction
 from peer.home import keys
-from peer.home.agent_facts import get_agent_directory, list_agent_folders
+from peer.home.agent_facts import get_agent_directory
 from peer.home.config.settings import SETTINGS_FILE
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import create_home, paths
@@ -75,10 +75,9 @@ class SimulatedMachine:
 
     def open_agent(self, name: str) -> LocalPeer | None:
         """Open an agent, or return None if the machine does not have it."""
-        folder = identities.get_agent_folder(self.peer, name)
-        if folder not in list_agent_folders(self.peer.folder):
+        if not identities.has_agent(self.peer, name):
             return None
-        agent = open_hosted_agent(self.peer, folder)
+        agent = open_hosted_agent(self.peer, identities.get_agent_folder(self.peer, name))
         agent.next_tick_ms = self.peer.next_tick_ms
         return agent
 

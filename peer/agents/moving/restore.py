@@ -81,7 +81,7 @@ def restore_agent(host: LocalPeer, confirmed: MovePlan, request_id: str) -> Move
             return confirmed
         _clean_up_former_turn(host, name)
         plan = plan_move(host, member, directory, request_id)
-        if _get_terms(plan) != _get_terms(confirmed):
+        if _select_confirmed(plan) != _select_confirmed(confirmed):
             raise SomaError(
                 f"the grants or the key of {name} changed while this command ran",
                 "repeat the command",
@@ -122,7 +122,7 @@ def _clean_up_former_turn(host: LocalPeer, name: str) -> None:
                 end_dead_turn(former)
 
 
-def _get_terms(plan: MovePlan) -> tuple[object, ...]:
+def _select_confirmed(plan: MovePlan) -> tuple[object, ...]:
     return plan.config, plan.approved_grants, plan.self_running, plan.member.keys[-1].key
 
 

@@ -3,11 +3,11 @@
     preparation  Make the spare key, and ask for its listing.
     listing      Keep that request published, and give the key up.
     grants       Compare an agent's grants with those that the owner has confirmed here.
-    readiness    Find what would keep the agent from working here.
+    readiness    List the obstacles to the agent's work here.
     evidence     Tell a dead host from a standby that is cut off, and find work that is due.
     approval     Ask the owner for a takeover that is not safe.
     step_down    Stop an agent whose other key has taken over, and become its standby.
-    stop_report  Tell the agent and its owner what it has done here since the takeover.
+    stop_report  Report the agent's work since the takeover to it and to its owner.
     review       The tick's step, which uses all of these.
 
 `peer.agents.standby_record` stores the state that they share.

@@ -24,8 +24,9 @@ from peer.home.storage import state_keys
 from peer.home.storage.neighbours import Neighbour
 from peer.home.storage.paths import get_home_root, get_share_directory, list_identities
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol.governance.documents import LINK_ROLE_PREFIX, Member
+from soma_protocol.governance.documents import Member
 from soma_protocol.records import record
+from soma_protocol.relay import linked_clusters
 from soma_registry import inbox
 
 _LATE_INTERVALS = 1.3  # The failure detector calls a peer late after so many.
@@ -114,7 +115,7 @@ def has_contact(peer: LocalPeer, agent: Member, silence: Silence | None = None) 
 def _is_machine(member: Member | None) -> bool:
     if member is None or not member.active or member.host or member.pool:
         return False
-    return not any(role.startswith(LINK_ROLE_PREFIX) for role in member.roles)
+    return not linked_clusters(member.roles)
 
 
 def is_stopped(peer: LocalPeer, agent: Member, copy: AgentCopy | None) -> bool:

@@ -166,11 +166,6 @@ def build_confirmation(
     )
 
 
-def confirm_plan(plan: MovePlan) -> Confirmation:
-    """Return the record of a plan's grants."""
-    return build_confirmation(plan.config, plan.approved_grants, plan.self_running)
-
-
 def list_wider_keys(before: AgentConfig, after: AgentConfig) -> list[str]:
     """Return the keys of `agent.toml` through which a configuration may grant more than another."""
     return list_terminal_keys(before, _undo_config(before, after))

@@ -13,14 +13,13 @@ from peer.agents.connections.absence import fetch_heartbeat
 from peer.agents.standby.preparation import publish_spare_card
 from peer.agents.standby_record import Standby
 from peer.home import keys
-from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.membership.stewards.applicants import find_spare_card
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.terms import find_term, store_term
 from peer.trust.members import has_left
 from soma_protocol.errors import HomeError, MissingError
-from soma_protocol.governance.documents import Member
+from soma_protocol.governance.documents import ENDED_STATES, Member
 from soma_protocol.governance.terms import Term
 from soma_protocol.governance.verify_tickets import sign_term
 from soma_registry import layout, ticket_files
@@ -40,7 +39,7 @@ def review_listing(host: LocalPeer, member: Member, standby: Standby) -> bool:
     """Write or delete a standby's card. Return False after ending a standby that has no future."""
     state = member.get_key_state(standby.key)
     term = find_term(host.home, standby.key)
-    if state in ("retired", "compromised") or (term and term.resigns) or is_removed(host, member):
+    if state in ENDED_STATES or (term and term.resigns) or is_removed(host, member):
         end_standby(host, member)
         return False
     roster = get_authorization(host).roster
@@ -67,7 +66,7 @@ def end_standby(host: LocalPeer, member: Member) -> None:
     """
     folder = identities.get_agent_folder(host, member.name)
     with identities.lock_agents(host):
-        if folder in list_agent_folders(host.folder):  # A takeover has come first.
+        if identities.has_agent(host, member.name):  # A takeover has come first.
             return
         if keys.list_public_keys(folder):
             _resign(host, member, folder)
@@ -76,7 +75,7 @@ def end_standby(host: LocalPeer, member: Member) -> None:
 
 def _resign(host: LocalPeer, member: Member, folder: str) -> None:
     signer = keys.load_key(folder)
-    if member.get_key_state(signer.key) in ("retired", "compromised"):
+    if member.get_key_state(signer.key) in ENDED_STATES:
         return
     now_ms = host.clock.wall_ms()
     term = Term(

@@ -1,4 +1,4 @@
-"""Make a spare key and ask a steward to list it, or give it up (STANDBY-1)."""
+"""Make a spare key and ask a steward to list it (STANDBY-1)."""
 
 from __future__ import annotations
 
@@ -9,11 +9,10 @@ from contextlib import closing, contextmanager, suppress
 from peer.agents import identities
 from peer.agents.definition.config import decode_agent_config, save_agent_config
 from peer.agents.moving.plan import MovePlan
-from peer.agents.standby.grants import confirm_plan
+from peer.agents.standby.grants import build_confirmation
 from peer.agents.standby_record import Standby, find_standby, save_standby
 from peer.bus.delivery.card import build_card
 from peer.home import keys
-from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import create_home, state_keys
 from peer.trust.approvals.kinds import request_rule_update
@@ -37,7 +36,7 @@ def require_other_host(host: LocalPeer, member: Member) -> None:
         )
     folder = identities.get_agent_folder(host, name)
     is_peer = os.path.exists(os.path.join(folder, "identity.json"))
-    if is_peer and folder not in list_agent_folders(host.folder):
+    if is_peer and not identities.has_agent(host, name):
         raise UsageError(f"another peer on this machine has the name {name}")
 
 
@@ -54,7 +53,8 @@ def prepare_standby(host: LocalPeer, plan: MovePlan) -> Standby:
         key = _find_usable_key(host, plan.member)
         identities.clear_identity(host, name)
         key = key or identities.create_key(host, name)
-        standby = Standby(name=name, key=key, directory=directory, confirmed=confirm_plan(plan))
+        confirmed = build_confirmation(plan.config, plan.approved_grants, plan.self_running)
+        standby = Standby(name=name, key=key, directory=directory, confirmed=confirmed)
         with host.home.transaction():
             host.home.state.put(state_keys.FORMER_DIRECTORY[name], directory)
             save_standby(host, standby)

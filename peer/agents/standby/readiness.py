@@ -1,4 +1,4 @@
-"""Find what would keep an agent from working on its standby (STANDBY-2).
+"""List the obstacles to an agent's work on its standby (STANDBY-2).
 
 The check starts programs, so a tick repeats it only after a change of the facts that are cheap to
 read, or after some time. The owner's commands repeat it at once while there is a problem.

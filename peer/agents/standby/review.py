@@ -33,7 +33,6 @@ from peer.agents.standby_record import (
     list_standbys,
     save_standby,
 )
-from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.trust.approvals.kinds import require_approval
 from peer.trust.governance.authorization import get_authorization
@@ -72,7 +71,7 @@ def _review_agent(host: LocalPeer, name: str) -> None:
     if (stored := find_standby(host, name)) is None:
         report_retired_key(host, member)
         return
-    if identities.get_agent_folder(host, name) in list_agent_folders(host.folder):
+    if identities.has_agent(host, name):
         identities.forget_standby(host, name)  # A kill has interrupted the end of a move.
     elif review_listing(host, member, stored):
         identities.finish_clearing(host, name)

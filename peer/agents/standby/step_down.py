@@ -21,7 +21,6 @@ from peer.agents.standby.grants import build_confirmation
 from peer.agents.standby.stop_report import report_stop
 from peer.agents.standby_record import Standby, save_standby
 from peer.home import lock
-from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.paths import read_identity
@@ -34,7 +33,7 @@ from soma_protocol.governance.documents import Member
 def must_step_down(host: LocalPeer, member: Member) -> bool:
     """Return whether a machine still has an agent whose key here has become the spare."""
     folder = identities.get_agent_folder(host, member.name)
-    is_present = folder in list_agent_folders(host.folder)
+    is_present = identities.has_agent(host, member.name)
     return is_present and identities.get_key_state(member, folder) == "spare"
 
 
@@ -67,9 +66,9 @@ def report_retired_key(host: LocalPeer, member: Member) -> None:
     Raises:
         SomaError: The home or the shared folder cannot be used.
     """
-    folder = identities.get_agent_folder(host, member.name)
-    if folder not in list_agent_folders(host.folder):
+    if not identities.has_agent(host, member.name):
         return
+    folder = identities.get_agent_folder(host, member.name)
     key = read_identity(folder).key
     term = find_term(host.home, member.keys[-1].key)
     retired = (entry for entry in member.keys if entry.state == "retired")

@@ -1,4 +1,4 @@
-"""Tell an agent and its owner what a replaced host has done since its last copy (STANDBY-6).
+"""Report a replaced host's work since its last copy to the agent and its owner (STANDBY-6).
 
 The machine writes both messages, because the agent's key here may no longer sign any. They are
 queued in one transaction with the number of the term, before anything of the agent is deleted. So

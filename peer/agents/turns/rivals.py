@@ -1,4 +1,4 @@
-"""Store what an agent knows of the other machines that may have run it since a takeover.
+"""Store an agent's record of the other machines that may have run it since a takeover.
 
 Such a machine is a *rival* until it has reported its stop, is revoked, or is confirmed off
 (`peer.agents.connections.rivals`). The record travels with the agent's copies, so a rival outlasts

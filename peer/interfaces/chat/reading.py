@@ -7,7 +7,7 @@ down, and a kill repeats at most one part of one. Each invited person has a `Cha
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import contextmanager
 from functools import partial
 
@@ -74,7 +74,7 @@ def _forget_lost_leases(peer: LocalPeer, duties: list[Duty]) -> None:
             peer.home.state.delete(CHAT_LEASED_SINCE[service])
 
 
-def keep_reading(peer: LocalPeer, service: Service) -> Iterator[Callable[[], None]]:
+def keep_reading(peer: LocalPeer, service: Service) -> Generator[Callable[[], None]]:
     """Handle a service's events as they arrive, and yield each wait. Requires `READ_LOCK`."""
     backoff_ms = 0
     while True:

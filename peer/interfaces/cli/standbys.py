@@ -23,7 +23,11 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.logins import ask_for_standby
 from peer.interfaces.cli.prompts import confirm_changes
 from peer.interfaces.formatting import output
-from peer.interfaces.formatting.moves import describe_standby, list_copy_risks, list_move_warnings
+from peer.interfaces.formatting.moves import (
+    describe_preparation,
+    list_copy_risks,
+    list_move_warnings,
+)
 from peer.interfaces.installation.agents import add_standby
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Member
@@ -45,7 +49,7 @@ def prepare_takeover(
         raise UsageError(problem)
     receive_copies(host)
     plan = plan_move(host, member, directory)
-    changes = describe_standby(host, plan)
+    changes = describe_preparation(host, plan)
     confirm_changes(changes, list_copy_risks(plan), yes=yes, default=True, width=80)
     record_user_environment(host)
     standby, added = add_standby(host, plan, open_steward(invocation, host, passphrase_file))

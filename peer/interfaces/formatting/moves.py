@@ -42,7 +42,7 @@ def describe_move(host: LocalPeer, plan: MovePlan, *, has_spare: bool) -> Iterat
     yield from _describe_grants(host, plan)
 
 
-def describe_standby(host: LocalPeer, plan: MovePlan) -> Iterator[str]:
+def describe_preparation(host: LocalPeer, plan: MovePlan) -> Iterator[str]:
     """Yield an imperative phrase for each effect of becoming an agent's standby."""
     name, machine, spare = plan.member.name, plan.member.host, plan.member.spare
     yield f"make {host.name} the standby of {name}, which stays on {machine}"

@@ -19,17 +19,15 @@ from peer.agents.hosting import (
     refresh_roster,
     store_agent,
 )
-from peer.agents.identities import get_agent_folder, lock_agents
+from peer.agents.identities import get_agent_folder, has_agent, lock_agents
 from peer.agents.moving.plan import MovePlan
 from peer.agents.moving.restore import trust_handover
 from peer.agents.replication.receive import delete_used_copies
 from peer.agents.standby.listing import end_standby
 from peer.agents.standby.preparation import prepare_standby
-from peer.agents.standby.readiness import check_standby
 from peer.agents.standby.step_down import must_step_down
 from peer.agents.standby_record import Standby, find_standby
 from peer.home import lock, marks
-from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule
 from peer.home.storage import paths
@@ -162,9 +160,7 @@ def add_standby(
     assert member is not None
     command = f"peer member admit {name} --fingerprint {fingerprint}"
     admit_command = None if member.get_key_state(standby.key) else command
-    return check_standby(host, member, standby), AddedAgent(
-        admit_command, [], schedule, warnings, None
-    )
+    return standby, AddedAgent(admit_command, [], schedule, warnings, None)
 
 
 def _admit_agent(signing: SigningSession, name: str, fingerprint: str | None = None) -> None:
@@ -222,9 +218,8 @@ def find_spared_agent(host: LocalPeer, name: str) -> Member | None:
             raise SomaError(f"{name} is still ending a turn here", "repeat this in a moment")
     if member.spare and member.spare.host == host.name:
         return member
-    is_running = get_agent_folder(host, name) in list_agent_folders(host.folder)
     # A key that is active beside a spare one has signed its term, but not finished its takeover.
-    is_hosted = is_running or (member.host == host.name and not member.spare)
+    is_hosted = has_agent(host, name) or (member.host == host.name and not member.spare)
     return member if find_standby(host, name) and not is_hosted else None
 
 

@@ -350,6 +350,7 @@ OWNER_ROLE: Final = "owner"  # The squad with this member's name consists of its
 KeyState = Literal["active", "spare", "retired", "compromised"]
 SUPERSEDED_STATES: Final = ("spare", "retired")  # Another key acts, but signatures stay valid.
 VALID_STATES: Final = ("active", *SUPERSEDED_STATES)
+ENDED_STATES: Final = ("retired", "compromised")  # The key can never become active again.
 
 
 @record(kw_only=True)
@@ -378,7 +379,7 @@ class Member:
     reuse_count: Count = 0
 
     def get_key_state(self, key: str) -> KeyState | None:
-        """Return whether a key is active, retired or compromised, or None if it is unlisted."""
+        """Return the state of a key, or None if it is unlisted."""
         for member_key in self.keys:  # A plain loop is fastest, and this runs for every heartbeat.
             if member_key.key == key:
                 return member_key.state

@@ -15,13 +15,12 @@ from peer.agents.connections.login_store import delete_login, list_missing_login
 from peer.agents.connections.secrets import delete_secret, save_secret
 from peer.agents.definition.config import SECRET_KEY, Connection, load_agent_config
 from peer.agents.definition.engine_logins import LOGIN_PREFIX, list_engines_using, load_logins
-from peer.agents.identities import get_agent_folder
+from peer.agents.identities import has_agent
 from peer.agents.standby.preparation import open_stand_in
 from peer.agents.standby.readiness import recheck_standbys
 from peer.agents.standby_record import find_standby
 from peer.agents.status import open_local_agents
 from peer.engines.environment import load_account
-from peer.home.agent_facts import list_agent_folders
 from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
@@ -115,7 +114,7 @@ def secret_command(
 def _open_agent(host: LocalPeer, name: str) -> Iterator[LocalPeer]:
     """Yield an agent of this machine, or a stand-in for one whose standby it is."""
     standby = find_standby(host, name)
-    if standby and get_agent_folder(host, name) not in list_agent_folders(host.folder):
+    if standby and not has_agent(host, name):
         with open_stand_in(host, standby) as agent:
             yield agent
         with suppress(ShareError):  # The next tick repeats it.
