@@ -9,21 +9,13 @@ from typing import Any
 
 import pytest
 
-from peer import Turn
 from peer.agents.definition.config import AgentConfig
 from peer.home.clock import SystemClock
 from tests.support.agent_machines import Machine
-from tests.support.moves import Shop, take_turns
+from tests.support.moves import Shop
 from tests.support.servers.json_server import Json, serve_json
 
 INTERVAL_MS = 60_000
-
-
-def refund(turn: Turn) -> str:
-    """Refund the order that each message names."""
-    for message in turn.messages:
-        turn.call("shop", "POST", "/refunds", data=message.text)
-    return "Refunded."
 
 
 class Office(Shop):
@@ -77,11 +69,6 @@ class Office(Shop):
     def list_approvals(self, machine: Machine, kind: str) -> list[Any]:
         """Return a machine's open approvals of one kind."""
         return [row for row in machine("approve", "--json").json if row["kind"] == kind]
-
-    def serve_refunds(self, machine: Machine) -> list[str]:
-        """Let the agent take its turns on a machine, and return the orders refunded so far."""
-        take_turns(machine, refund)
-        return [str(request["body"]) for request in self.requests]
 
 
 @contextmanager

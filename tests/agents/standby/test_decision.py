@@ -151,6 +151,18 @@ def test_halt_defers_the_takeover(prepared, scope):
     assert serve_on_mini(prepared) == ["One."]
 
 
+@pytest.mark.parametrize("scope", [["books"], ["server"], []], ids=str)
+def test_halted_host_with_waiting_work_keeps_its_agent(prepared, scope):
+    """STANDBY-3."""
+    prepared.ask("One.")
+    prepared.laptop("halt", *scope)
+    prepared.pass_ticks(8)
+    prepared.laptop("resume", *scope)
+    prepared.pass_ticks(1, prepared.mini, prepared.laptop, prepared.server)
+    assert not find_question(prepared)
+    assert list_served(prepared.server) == ["One."]
+
+
 def test_standby_that_has_slept_asks_once_the_folder_has_caught_up(prepared):
     """STANDBY-3, STANDBY-4."""
     prepared.ask("One.")

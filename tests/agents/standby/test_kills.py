@@ -8,8 +8,9 @@ from pkgutil import resolve_name
 
 import pytest
 
-from tests.support.moves import list_served, take_turns
-from tests.support.standbys import Office, refund
+from tests.support.moves import list_served
+from tests.support.refunds import refund_order
+from tests.support.standbys import Office
 
 pytestmark = pytest.mark.integration
 TAKEOVER_STEPS = (
@@ -72,9 +73,7 @@ def check_outcome(office: Office) -> None:
     assert not list(office.server.home.glob("peers/books.*/identity.json"))
     assert (office.mini.base / "books/NOTES.md").read_text() == "Birch costs 14."
     assert list_served(office.mini) == ["One.", "Two."]
-    office.ask('{"order": 1042}')
-    take_turns(office.mini, refund)
-    assert [request["order"] for request in office.requests] == [1042]
+    assert refund_order(office, "A") == ["A"]
     for machine in office.machines:
         assert machine("approve", "--json").json == []
         assert "standby" not in machine("status", "attention", "--json").stdout

@@ -6,7 +6,7 @@ import re
 import signal
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -74,9 +74,8 @@ class OfficeChat:
 
     def press(self, message: ShownMessage, label: str, reader: Machine) -> None:
         """Press a button while a machine's service reads, since Discord keeps no press."""
-        with reader.open(self.name(reader)) as peer, ExitStack() as stack:
-            rounds = keep_reading(peer, self.phone.account.service)
-            stack.callback(rounds.close)
+        service = self.phone.account.service
+        with reader.open(self.name(reader)) as peer, closing(keep_reading(peer, service)) as rounds:
             wait = next(rounds)
             if isinstance(self.phone, DiscordServer):
                 wait()

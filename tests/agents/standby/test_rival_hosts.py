@@ -11,6 +11,7 @@ from peer.agents.identities import clear_identity
 from peer.agents.moving.restore import restore_agent
 from peer.agents.standby_record import find_standby, save_standby
 from peer.bus.mail.updates import send_update
+from soma_protocol import DAY_MS
 from soma_protocol.messages import Stopped
 from soma_protocol.records import replace
 from tests.support import homes
@@ -26,6 +27,7 @@ from tests.support.refunds import (
     serve,
     take_over,
 )
+from tests.support.standbys import change_definition
 
 pytestmark = pytest.mark.integration
 
@@ -213,6 +215,21 @@ def test_owner_confirms_from_another_machine_that_the_old_host_is_off(prepared):
         assert office.list_approvals(mini, "rival") == []
     office.pass_ticks(2)
     assert "HAS MADE" in list_calls(office)["A"][1]
+
+
+def test_daily_limit_is_used_up_for_a_day_after_a_takeover(office, request):
+    """STANDBY-5."""
+    rule = '{call = "POST /refunds", per_day = 5, fields = {order = {match = ["A", "B"]}}}'
+    change_definition(office, lambda text: text.replace('"POST /refunds"', rule))
+    request.getfixturevalue("prepared")
+    office.ask("Hello.")
+    take_over(office)
+    office.pass_ticks(2)
+    assert refund_order(office, "A") == []
+    assert "may have made this call" not in list_calls(office)["A"][1]
+    office.offset_ms += DAY_MS
+    office.pass_ticks(2)
+    assert refund_order(office, "B") == ["B"]
 
 
 def test_denial_keeps_calls_held_until_the_old_host_is_revoked(prepared):
