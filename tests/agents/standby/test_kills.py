@@ -104,6 +104,20 @@ def test_host_that_returns_after_a_killed_takeover_leaves_one_agent(dying, step)
     assert dying.laptop("approve", "--json").json == []
 
 
+def test_approved_takeover_that_is_killed_needs_no_second_approval(office):
+    """STANDBY-3, STANDBY-4."""
+    office.prepare()
+    office.ask("One.")
+    office.pass_ticks(4, office.laptop, office.mini)
+    [approval] = office.list_approvals(office.mini, "takeover")
+    with kill_after("agents.moving.restore._sign_term"):
+        office.mini("approve", approval["id"])
+        office.mini("tick")
+    office.mini("tick")
+    assert office.list_approvals(office.mini, "takeover") == []
+    assert list(office.mini.home.glob("peers/books.*/identity.json"))
+
+
 def test_tick_completes_a_killed_move_in_the_confirmed_directory(dying):
     """STANDBY-3."""
     directory = dying.mini.base / "elsewhere"
