@@ -78,6 +78,11 @@ def open_office(base: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Office]
         yield Office(base, monkeypatch, url, requests)
 
 
+def has_agent(machine: Machine) -> bool:
+    """Return whether `books` is a peer in a machine's home, whatever the roster says."""
+    return any(machine.home.glob("peers/books.*/identity.json"))
+
+
 def read_standby(machine: Machine) -> Any:
     """Return the standby of `books` as a machine lists it."""
     rows = machine("agent", "list", "--json").json

@@ -147,6 +147,7 @@ def _finish_undo(peer: LocalPeer) -> None:
 
 
 def _review_other_hosts(peer: LocalPeer) -> None:
+    """Review the rivals and any absence. Each import takes 15 ms, which other agents save."""
     authorization = get_authorization(peer)
     if not (authorization.may_act and authorization.member):
         return

@@ -278,8 +278,8 @@ def _describe_pause(peer: LocalPeer) -> str:
         return "it was restored from a backup; once the old machine is off, run `peer restore`"
     if machine := state.get(state_keys.HANDOVER_TO):
         member = get_authorization(peer).find_member(peer.name)
-        has_key = member and any(entry.host == machine for entry in member.live_keys)
-        admission = "" if has_key and member and member.spare else ", and admit it"
+        is_standby = member and member.spare and member.spare.host == machine
+        admission = "" if is_standby else ", and admit it"
         return (
             f"{_MOVING} {machine}; finish that there with `peer agent move {peer.name} DIR` "
             f"unless you have{admission}, or keep it with `peer agent resume {peer.name}`"

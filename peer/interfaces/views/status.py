@@ -106,7 +106,7 @@ def refresh_standbys(peer: LocalPeer) -> None:
     has_standbys = peer.home.state.list_suffixes(state_keys.STANDBY)
     # A sandbox hides the secrets and the programs, and the check reads the shared folder.
     if has_standbys and not (peer.caller.is_agent or peer.home.problems.get_outage()):
-        from peer.agents.standby.readiness import recheck_standbys
+        from peer.agents.standby.readiness import recheck_standbys  # This takes 170 ms.
 
         with suppress(ShareError):
             recheck_standbys(peer, only_unready=True)

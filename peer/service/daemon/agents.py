@@ -54,7 +54,7 @@ def is_stepping_down(host: LocalPeer) -> bool:
     """Return whether a machine still has an agent that its standby has taken over."""
     if not (spared := list_spared_agents(host)):
         return False
-    from peer.agents.standby.step_down import must_step_down  # It is slow to import.
+    from peer.agents.standby.step_down import must_step_down  # This takes 60 ms.
 
     return any(must_step_down(host, member) for member in spared)
 
@@ -209,7 +209,7 @@ class HostedAgents:
         for key in self._mail_watches.keys() - routines:
             self._mail_watches.pop(key).stop()
         for folder, routine in routines - self._mail_watches.keys():
-            from peer.agents.connections.mailbox.watches import MailWatch  # It is slow to import.
+            from peer.agents.connections.mailbox.watches import MailWatch  # This takes 60 ms.
 
             notify = partial(self._notify, folder)
             self._mail_watches[folder, routine] = MailWatch(

@@ -8,9 +8,10 @@ from pkgutil import resolve_name
 
 import pytest
 
+from peer.agents.standby_record import find_standby
 from tests.support.moves import list_served
 from tests.support.refunds import refund_order
-from tests.support.standbys import Office
+from tests.support.standbys import Office, has_agent
 
 pytestmark = pytest.mark.integration
 TAKEOVER_STEPS = (
@@ -70,7 +71,9 @@ def check_outcome(office: Office) -> None:
     """Check that the agent is only on mini with all of its work, and that it can move back."""
     office.pass_ticks(3)
     assert [office.find_host(machine) for machine in office.machines] == ["mini"] * 3
-    assert not list(office.server.home.glob("peers/books.*/identity.json"))
+    assert not has_agent(office.server)
+    with office.mini.open("mini") as host:
+        assert find_standby(host, "books") is None
     assert (office.mini.base / "books/NOTES.md").read_text() == "Birch costs 14."
     assert list_served(office.mini) == ["One.", "Two."]
     assert refund_order(office, "A") == ["A"]
@@ -97,8 +100,7 @@ def test_host_that_returns_after_a_killed_takeover_leaves_one_agent(dying, step)
     with kill_after(step):
         dying.pass_ticks(1, dying.laptop, dying.mini)
     dying.pass_ticks(3)
-    machines = (dying.server, dying.mini)
-    [host] = [each for each in machines if any(each.home.glob("peers/books.*/identity.json"))]
+    [host] = filter(has_agent, dying.machines)
     assert {dying.find_host(machine) for machine in dying.machines} == {host.base.name}
     assert list_served(host) == ["One.", "Two."]
     assert dying.laptop("approve", "--json").json == []
@@ -115,7 +117,7 @@ def test_approved_takeover_that_is_killed_needs_no_second_approval(office):
         office.mini("tick")
     office.mini("tick")
     assert office.list_approvals(office.mini, "takeover") == []
-    assert list(office.mini.home.glob("peers/books.*/identity.json"))
+    assert has_agent(office.mini)
 
 
 def test_tick_completes_a_killed_move_in_the_confirmed_directory(dying):

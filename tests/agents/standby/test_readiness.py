@@ -65,9 +65,7 @@ def test_command_asks_for_missing_secrets_at_a_terminal(office, monkeypatch):
     monkeypatch.setattr("peer.interfaces.cli.standbys.confirm_changes", lambda *_, **__: None)
     laptop = office.laptop
     result = laptop("agent", "move", "books", str(laptop.base / "books"), "--standby")
-    assert result.stdout == "laptop is ready to take over books from server\n".replace(
-        "laptop", laptop("status", "--json").json["peer"]
-    )
+    assert result.stdout == "kay is ready to take over books from server\n"
     [folder] = laptop.home.glob("peers/books.*")
     assert load_connection_secrets(str(folder)) == {"SHOP_TOKEN": TOKEN}
 

@@ -15,7 +15,7 @@ from peer.service.daemon.loop import DaemonLoop
 from peer.service.daemon.watcher import NullNotifier
 from tests.support.agent_machines import Machine
 from tests.support.moves import list_served
-from tests.support.standbys import Office
+from tests.support.standbys import Office, has_agent
 
 pytestmark = pytest.mark.integration
 STEP_MS = 10_000
@@ -53,10 +53,6 @@ def serve(office: Office, machine: Machine, *steps: Callable[[], object]) -> Non
             should_stop=lambda: not waiter.steps,
             emit=lambda *_, **__: None,
         ).run()
-
-
-def has_agent(machine: Machine) -> bool:
-    return any(machine.home.glob("peers/books.*/identity.json"))
 
 
 def take_over(office: Office) -> None:

@@ -7,7 +7,7 @@ import pytest
 from peer.agents.oversight.troubles import list_troubles
 from tests.support.agent_machines import Machine
 from tests.support.browser import NEEDS_BROWSER, serve_without_ticks
-from tests.support.standbys import change_definition, read_standby
+from tests.support.standbys import change_definition, has_agent, read_standby
 
 pytestmark = pytest.mark.integration
 
@@ -147,7 +147,7 @@ def test_old_backup_of_the_host_leaves_the_agent_with_the_standby(office):
     server = restore(office.server, backup, "new-server")
     office.pass_ticks(3, server, office.laptop, office.mini)
     assert office.find_host(server) == "mini"
-    assert not list(server.home.glob("peers/books.*/identity.json"))
+    assert not has_agent(server)
     assert read_standby(server)["problems"] == []
 
 
@@ -162,8 +162,7 @@ def test_old_backup_of_the_standby_continues_the_agent_that_it_had_taken_over(of
     (office.mini.base / "books").rename(office.mini.base / "lost")
     office.pass_ticks(4, *machines)
     assert [office.find_host(machine) for machine in machines] == ["mini"] * 3
-    homes = [each for each in machines if list(each.home.glob("peers/books.*/identity.json"))]
-    assert homes == [mini]
+    assert list(filter(has_agent, machines)) == [mini]
 
 
 def test_uninstall_warns_that_a_machine_is_a_standby(office):
