@@ -146,6 +146,7 @@ def test_halt_defers_the_takeover(prepared, scope):
     prepared.laptop("halt", *scope)
     lose_server(prepared)
     assert not find_question(prepared)
+    assert "standby" not in prepared.mini("tick", "--json").stdout  # It has not tried and failed.
     prepared.laptop("resume", *scope)
     lose_server(prepared, 2)
     assert serve_on_mini(prepared) == ["One."]
@@ -156,7 +157,8 @@ def test_halted_host_with_waiting_work_keeps_its_agent(prepared, scope):
     """STANDBY-3."""
     prepared.ask("One.")
     prepared.laptop("halt", *scope)
-    prepared.pass_ticks(8)
+    prepared.pass_ticks(6)
+    assert not find_question(prepared)
     prepared.laptop("resume", *scope)
     prepared.pass_ticks(1, prepared.mini, prepared.laptop, prepared.server)
     assert not find_question(prepared)
