@@ -68,6 +68,12 @@ def describe_conflict(peer: LocalPeer, name: str, host: str) -> str:
     """Return the problem and the fix if a new agent's name is no longer free, or else ""."""
     roster = get_authorization(peer).roster
     member = roster.get_member(name) if roster else None
+    if member and member.active and member.host == host and member.spare:
+        # A thief could otherwise end the spare key, and replace the copies.
+        return (
+            f"the earlier {name} still has its standby {member.spare.host}; first run `peer agent "
+            f"remove {name}` there"
+        )
     is_taken = member is not None and member.active and member.host != host
     if not (is_taken or (roster and (roster.get_ticket(name) or roster.get_pool(name)))):
         return ""

@@ -40,6 +40,7 @@ class Standby:
         wider_grants: A phrase for each grant that the owner has not confirmed here.
         checked: Identifies the facts from which these two were last computed, or is "".
         is_scheduled: Whether a job or a service ticks this machine. A tick does not need that.
+        is_removed: Whether the host has announced the agent's removal.
         alone_at: The latest tick in which this machine had no sign of any third one.
         unsure_at: When it stepped down for a host that still seemed dead, or 0.
         loss: Identifies the host's present silence while the owner is asked about it, or "".
@@ -55,6 +56,7 @@ class Standby:
     wider_grants: tuple[str, ...] = ()
     checked: str = ""
     is_scheduled: bool = True
+    is_removed: bool = False
     alone_at: int = 0
     unsure_at: int = 0
     loss: str = ""

@@ -14,6 +14,7 @@ from contextlib import suppress
 from peer.agents.standby_record import Standby, find_standby, list_standbys
 from peer.bus.health import liveness
 from peer.bus.mail.approvals import list_copies_in_effect
+from peer.home.caller import get_agent_name
 from peer.home.clock import read_clock
 from peer.home.local_peer import LocalPeer
 from peer.home.text import JsonModel, format_count, format_timestamp, one_line
@@ -31,12 +32,13 @@ from peer.trust.governance.terms import find_term
 from soma_protocol import DAY_MS, wire
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import Member
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 _RECENT_MS = 7 * DAY_MS
 _MAX_PROBLEMS = 8
 _MAX_PROBLEM_CHARS = 500
 _UNCHECKED = "it has not reported a check yet; run `peer tick`"
+_WITHHELD = "only the user can read the cause; ask your user to run `peer status`"
 
 
 @record(kw_only=True)
@@ -141,6 +143,8 @@ def describe_standby(host: LocalPeer, member: Member) -> StandbyStatus | None:
         machine, report, spare = waiting[0], reports[waiting[0]], None
     else:
         return None
+    if report and get_agent_name(host.caller):  # It names paths and secrets of another machine.
+        report = replace(report, directory="DIR", problems=(_WITHHELD,) * bool(report.problems))
     absence = _describe_absence(host, machine)
     unlisted = describe_unlisted_key(member.name)  # This machine's roster may be the newer one.
     problems = [text for text in report.problems if text != unlisted] if report else [_UNCHECKED]

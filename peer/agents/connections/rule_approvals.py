@@ -15,7 +15,13 @@ from peer.bus.mail.approvals import build_decision
 from peer.bus.mail.send import send_items
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_minute, format_timestamp
-from peer.trust.approvals.kinds import DECIDED, UNUSED_KIND, ApprovalKind, hash_content
+from peer.trust.approvals.kinds import (
+    DECIDED,
+    UNUSED_KIND,
+    ApprovalKind,
+    hash_content,
+    request_update,
+)
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.approvals.wording import describe_target
 from peer.trust.governance.authorization import get_authorization
@@ -40,6 +46,7 @@ class RuleApprovals(ApprovalKind):
                 continue
             if approval.state == "denied":
                 warning = set_rule(agent.home, connection.name, rule, is_present=False)
+                request_update(agent)  # Its copies must not keep the rule until its next tick.
                 self.warnings += filter(None, ["the rule is revoked", warning])
             return
         raise UsageError("this rule does not exist any more", "see `peer approve --all`")

@@ -28,6 +28,7 @@ from peer.agents.routines.runs import list_open_runs
 from peer.agents.routines.store import RoutineStore
 from peer.agents.runner.launcher import end_dead_turn
 from peer.agents.standby_record import Standby, find_live_standby, save_standby
+from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.rivals import add_rivals, list_rivals, save_rivals
 from peer.agents.turns.states import apply_event
 from peer.agents.turns.store import TurnStore
@@ -155,6 +156,8 @@ def _fill_home(host: LocalPeer, plan: MovePlan, standby: Standby | None, databas
         _record_rivals(agent, host, plan, has_spare=standby is not None)
         if standby is not None and _is_unasked(host, standby):
             _announce_takeover(agent, host, plan.member.host)
+        if standby is not None and standby.wider_grants and plan.member.host == host.name:
+            pause_agent(agent)  # Its revoked host may have got these grants from a thief.
         if not plan.is_final:
             _end_lost_turn(agent)
             begin_doubt(database, host.clock.wall_ms())

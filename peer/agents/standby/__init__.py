@@ -8,6 +8,7 @@
     approval     Ask the owner for a takeover that is not safe.
     step_down    Stop an agent whose other key has taken over, and become its standby.
     stop_report  Report the agent's work since the takeover to it and to its owner.
+    revocations  Repeat the revocation of a rule that the former host has missed.
     review       The tick's step, which uses all of these.
 
 `peer.agents.standby_record` stores the state that they share.

@@ -41,6 +41,11 @@ def build_takeover(host: LocalPeer, standby: Standby) -> Approval:
     notes = [f"you are asked because {standby.reason}", *standby.obstacles]
     if not is_revoked:
         notes.append(f"its changing calls then need your approval until {machine} has stopped it")
+    elif standby.wider_grants:
+        notes.append(
+            f"it starts paused; undo any grant that is not yours in its agent.toml on {host.name}, "
+            f"and run `peer agent add {name}` and `peer agent resume {name}` there"
+        )
     return replace(approval, notes=tuple(notes), needs_terminal=bool(standby.wider_grants))
 
 

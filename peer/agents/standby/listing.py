@@ -39,7 +39,9 @@ def review_listing(host: LocalPeer, member: Member, standby: Standby) -> bool:
     """Write or delete a standby's card. Return False after ending a standby that has no future."""
     state = member.get_key_state(standby.key)
     term = find_term(host.home, standby.key)
-    if state in ENDED_STATES or (term and term.resigns) or is_removed(host, member):
+    # A thief can remove the agent on its host, so only a steward's revocation ends a listed key.
+    is_orphaned = is_removed(host, member) if state is None else not member.active
+    if state in ENDED_STATES or (term and term.resigns) or is_orphaned:
         end_standby(host, member)
         return False
     roster = get_authorization(host).roster

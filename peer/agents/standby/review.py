@@ -4,7 +4,7 @@
 |----------------------|----------------------|-----------------------------------------------|
 | spare, still running | any                  | Step down                                     |
 | not listed yet       | any                  | Check the readiness                           |
-| ended, or removed    | any                  | Delete the key and the secrets                |
+| ended, or revoked    | any                  | Delete the key and the secrets                |
 | spare                | alive, or halted     | Check the readiness                           |
 | spare                | dead, with due work  | Take over if that is safe, and otherwise ask  |
 | active, not running  | this one             | Take over if it is ready, and otherwise ask   |
@@ -21,7 +21,7 @@ from peer.agents.replication.copies import find_copy
 from peer.agents.replication.receive import receive_copies
 from peer.agents.standby import evidence
 from peer.agents.standby.approval import build_takeover
-from peer.agents.standby.listing import is_promoted_by_removal, review_listing
+from peer.agents.standby.listing import is_promoted_by_removal, is_removed, review_listing
 from peer.agents.standby.readiness import check_standby, review_plan
 from peer.agents.standby.step_down import must_step_down, report_retired_key, step_down
 from peer.agents.standby.stop_report import report_unused_term
@@ -83,6 +83,8 @@ def _watch_host(host: LocalPeer, member: Member, stored: Standby) -> None:
     standby = replace(stored, loss="", reason="")
     if not evidence.has_contact(host, member):
         standby = replace(standby, alone_at=host.clock.wall_ms())
+    if state == "spare":
+        standby = replace(standby, is_removed=is_removed(host, member))
     silence = evidence.find_silence(host, member) if state == "spare" else None
     if silence or state == "active":
         receive_copies(host, may_write=False)  # The tick would read them only later.
@@ -122,6 +124,8 @@ def _explain_question(
     """Return why a takeover needs the owner's approval, or "" if it is safe (STANDBY-3)."""
     if standby.wider_grants:
         return f"its grants are wider than those that you have confirmed on {host.name}"
+    if standby.is_removed:
+        return "it was removed on its former machine"
     if standby.obstacles:
         return f"{host.name} is not ready"
     if not plan.config.has_sandbox:
@@ -133,8 +137,14 @@ def _explain_question(
         return f"{host.name} was asleep or offline for part of that time"
     has_contact = evidence.has_contact(host, plan.member, silence)
     if not (has_contact and evidence.is_settled(host, silence, standby.alone_at)):
-        return f"{host.name} sees no third machine, and so may be the one that is cut off"
+        return _explain_isolation(host, plan.member, silence)
     return ""
+
+
+def _explain_isolation(host: LocalPeer, member: Member, silence: evidence.Silence) -> str:
+    if silence.host.at > host.clock.wall_ms():  # No other heartbeat then seems to be later.
+        return f"the clock of {member.host} was ahead, so {host.name} cannot tell if it is cut off"
+    return f"{host.name} sees no third machine, and so may be the one that is cut off"
 
 
 def _update_record(host: LocalPeer, stored: Standby, standby: Standby) -> bool:

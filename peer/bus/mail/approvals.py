@@ -187,6 +187,16 @@ def list_copies_in_effect(peer: LocalPeer, kind: str) -> list[Approval]:
     ]
 
 
+def list_stranded_revocations(peer: LocalPeer) -> list[Approval]:
+    """Return the copies of the rules whose revocation was sent to an agent's former host."""
+    get_host = get_authorization(peer).get_host
+    return [
+        copy
+        for copy in peer.home[ApprovalStore].select(kind=REMOTE_KIND, state=DECIDED)
+        if has_rule_kind(copy) and get_host(copy.details["agent"]) != copy.details["host"]
+    ]
+
+
 class _DecidedError(NotFoundError):
     """This machine has already sent a decision about an approval."""
 
@@ -553,7 +563,8 @@ def _store_copies(
             else replace(new, approvers=(), lasting="", notes=(note, *new.notes))
         )
     is_common = new is not None and new.kind == TEAM_KIND  # Each host has its own, with one ID.
-    for copy in store.select(kind=REMOTE_KIND):
+    left_over = list_stranded_revocations(peer)
+    for copy in (each for each in store.select(kind=REMOTE_KIND) if each not in left_over):
         # Its agent may have a new host.
         is_replaced = new is not None and new.id == copy.id and not is_common
         is_covered = copy.details["host"] == host and _is_in_effect(copy) == message.lists_rules
@@ -676,6 +687,9 @@ def _find_subject(
         revocable = (each for each in _list_in_effect(peer) if each.state == "approved")
         candidates += (replace(each, fields={}) for each in revocable)
     approval = next((each for each in candidates if _is_about(decision, each)), None)
+    is_takeover = approval is not None and approval.kind == TAKEOVER_KIND and machine != peer.name
+    if approval and is_takeover and machine == get_authorization(peer).get_host(approval.agent):
+        return None  # The host has written the copy, and its thief would confirm its grants.
     is_own = machine in (peer.name, *list_own_machines(peer))
     if approval is None or (is_own and not person):
         return approval

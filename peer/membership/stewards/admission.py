@@ -243,6 +243,7 @@ def _plan_admission(
         options = " --steward" * request.steward
         _check_key_confirmed(signing, member, card, key_change, request.confirm, options)
     if card.is_spare:
+        _check_replacement_confirmed(member, fingerprint, request)
         updated = add_spare_key(valid_roster, member, card, host)
         require_upgraded_members(signing, valid_roster)
         return {name: updated}
@@ -258,6 +259,17 @@ def _plan_admission(
     if updated == member:
         return {}
     return {name: updated} | _end_exposed_agents(draft, member, updated)
+
+
+def _check_replacement_confirmed(
+    agent: Member | None, fingerprint: str, request: AdmissionRequest
+) -> None:
+    """Let only a named key replace a spare, because any member can put back a withdrawn card."""
+    if agent and agent.spare and not (request.fingerprint or request.confirm(fingerprint)):
+        raise HumanNeededError(
+            f"the key {fingerprint} would replace {agent.spare.host} as {agent.name}'s standby",
+            "if you want that, add the --fingerprint that `peer agent move --standby` has printed",
+        )
 
 
 def _is_settled(member: Member, card: Card, request: AdmissionRequest) -> bool:

@@ -20,16 +20,18 @@ from soma_protocol.errors import (
 )
 from soma_protocol.governance.documents import (
     Member,
+    MemberKey,
     Roster,
 )
+from soma_protocol.governance.verify_tickets import verify_term
 from soma_protocol.names import check_name
 from soma_protocol.peer_documents import (
     Card,
     is_endorsed_by_host,
     verify_card,
 )
-from soma_protocol.records import record
-from soma_registry import layout
+from soma_protocol.records import record, replace
+from soma_registry import layout, ticket_files
 from soma_registry.interface import Share
 
 MAX_SCANNED_NAMES = 5_000
@@ -139,8 +141,19 @@ def find_spare_card(share: Share, roster: Roster, agent: Member, machine: str) -
         host = find_vouching_host(roster, card)
         is_new = card.is_spare and agent.get_key_state(card.key) is None
         if is_new and host and host.name == machine != agent.host:
-            return card
+            return None if _has_resigned(share, roster, agent, card.key) else card
     return None
+
+
+def _has_resigned(share: Share, roster: Roster, agent: Member, key: str) -> bool:
+    """Return whether an unlisted key has withdrawn its card, which any member could put back."""
+    listed = replace(agent, keys=(MemberKey(key=key, state="active"),))
+    for path in ticket_files.list_term_paths(share, {key: 1}):
+        with suppress(RuleError):
+            data = ticket_files.fetch_file(share, path) or b""
+            if verify_term(data, replace(roster, members=(listed,))).resigns:
+                return True
+    return False
 
 
 def _is_valid_name(name: str) -> bool:

@@ -330,13 +330,14 @@ def _share_rules(peer: LocalPeer, authorization: Authorization) -> None:
     stamp = ascii((versions, state.age_days, epochs, len(holders), sum(holders)))
     if stamp != state.get(state_keys.RULES_STAMP):
         from peer.agents.bindings import review_bindings
+        from peer.agents.standby.revocations import repeat_revocations
         from peer.agents.standby_status import describe_reports
         from peer.agents.turns.acceptance import TeamAcceptance
         from peer.bus.mail.approvals import share_rules
 
         review_bindings(peer)
         TeamAcceptance(peer).update_agents()
-        is_settled = _admit_agents(peer)
+        is_settled = all([_admit_agents(peer), repeat_revocations(peer)])
         share_rules(peer, describe_reports(peer))
         if is_settled:
             with peer.home.transaction(durable=False):

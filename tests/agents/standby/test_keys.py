@@ -170,7 +170,10 @@ def test_removing_the_agent_ends_both_keys(office, way):
     if way == "revoke":
         office.laptop("member", "revoke", "books")
     else:
-        host("agent", "remove", "books")
+        command = host("agent", "remove", "books", "--json").json["revoke_command"]
+        office.pass_ticks(1, standby)
+        assert has_key(standby)
+        office.laptop(*command.split()[1:])
     office.pass_ticks(2, standby)
     assert not has_key(standby)
     office.laptop("member", "revoke", host.base.name)

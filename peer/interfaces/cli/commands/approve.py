@@ -45,7 +45,7 @@ from peer.platform.terminal import is_terminal
 from peer.service.tick.agents import tick_unattended_agents
 from peer.trust.approvals.admissions import is_admission
 from peer.trust.approvals.decisions import check_decision, decide, list_decidable, select_approval
-from peer.trust.approvals.kinds import format_id, is_rule, suggest_decision
+from peer.trust.approvals.kinds import RULE_KIND, format_id, is_rule, suggest_decision
 from peer.trust.approvals.presentation import parse_assignments
 from peer.trust.approvals.slips import find_slips
 from peer.trust.approvals.store import Approval, DecisionOptions
@@ -335,8 +335,8 @@ def _run_decisions(
         documents.append(document)
         lines += outcome
     output.print_committed(invocation, documents if is_list else documents[0], lambda: lines)
-    if any(approval.kind == CALL for approval, _ in choices):
-        with suppress(SomaError):  # Otherwise the call waits for the next scheduled tick.
+    if any(approval.kind in (CALL, RULE_KIND) for approval, _ in choices):
+        with suppress(SomaError):  # Otherwise the call or the copy waits for the next tick.
             tick_unattended_agents(queue.peer)
     if errors:
         output.print_warning(f"{len(errors)} of {len(choices)} decisions failed")
