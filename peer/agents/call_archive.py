@@ -79,5 +79,5 @@ def _describe(call: StoredCall) -> Row:
         "outcome": call.outcome,
         "decision": call.decision,
         "status": call.status,
-        "reply": call.reply,
+        "reply": call.reply if call.outcome != "denied" else "",
     }

@@ -13,7 +13,11 @@ from functools import partial
 
 from peer.agents.connections.absence import is_news_expected
 from peer.agents.connections.actions import attach_journal, describe_call
-from peer.agents.connections.doubt import describe_rival_call, describe_rivals
+from peer.agents.connections.doubt import (
+    describe_rival_call,
+    describe_rivals,
+    describe_unrecorded_call,
+)
 from peer.agents.connections.fields import (
     Field,
     correct_call,
@@ -203,6 +207,8 @@ def decide_call(
         for failed in agent.home[CallStore].list_unused_approvals(agent.clock.wall_ms()):
             if failed.is_identical(call.original):  # This decision replaces the earlier one.
                 agent.home[CallStore].save(failed._replace(approved_until=0))
+        if not (approve or current.is_in_doubt):
+            current = current._replace(reply=describe_unrecorded_call(agent, current))
         decided = current._replace(state="approved" if approve else "denied")
         decided = decided._replace(reason="" if approve else reason)
         decided = decided._replace(decided_by=approver or THE_OWNER)

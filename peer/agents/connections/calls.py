@@ -200,7 +200,7 @@ class ConnectionClient:
         except (NotSentError, NoReplyError) as error:
             return CallResult("failed", str(error))
         absence = describe_absence(read_orders(agent))
-        gap = self._fetch_input(call, turn.request_id) or absence
+        gap = "\n".join(filter(None, [self._fetch_input(call, turn.request_id), absence]))
         unread = list_unread_for_call(agent, call, self._require_turn(attempt))
         if unread and attempt.steer and attempt.steer([cause.subject for cause in unread]):
             return CallResult("refused", _STEERED)

@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.agents.connections.states import UNREAD, list_corrections, store_call
+from peer.agents.connections.states import ABSENT, UNREAD, list_corrections, store_call
 from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
 from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Rule
@@ -62,9 +62,7 @@ def explain_doubt(
     routine, subject = _find_run(agent, turn.journal_id)
     if may_be_begun(agent, turn.journal_id):
         mark_first_run(agent, turn.journal_id)
-        until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
-        loss = _describe_loss(agent.home, until_ms) if until_ms else _HANDED_DOWN
-        return describe_rival_call(agent.home, new) or loss
+        return describe_unrecorded_call(agent, new)
     for earlier in store.list_in_journal(turn.journal_id):
         has_effect = earlier.send_count or earlier.state in OPEN_STATES
         is_unmatched = earlier.connection == call.connection and not is_known(earlier)
@@ -87,6 +85,16 @@ def explain_doubt(
     if any(_is_alike(earlier, call) for earlier in failed):
         return _AFTER_FAILURE
     return UNREAD if list_unread_for_call(agent, call, turn) else ""
+
+
+def describe_unrecorded_call(agent: LocalPeer, call: StoredCall) -> str:
+    """Return a clause if a call may have been made without a record here, or else ""."""
+    if reported := describe_rival_call(agent.home, call):
+        return reported
+    if may_be_begun(agent, call.journal_id):
+        until_ms = agent.home.state.get(state_keys.DOUBT_UNTIL)
+        return _describe_loss(agent.home, until_ms) if until_ms else _HANDED_DOWN
+    return next((line for line in call.reason.split("\n") if line.startswith(ABSENT)), "")
 
 
 def list_unread_for_call(agent: LocalPeer, call: Call, turn: TurnRecord) -> list[Cause]:

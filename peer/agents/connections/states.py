@@ -67,6 +67,10 @@ _DENIED_IN_DOUBT = (
     "No result came, and {decider} has decided that it is not sent again. That is the usual"
     " decision if it has taken effect, but only the server can confirm that it has"
 )
+_DENIED_HERE = (
+    "It was denied by {decider}, so it is not made now. It may have taken effect all the same, so"
+    " check that by reading before you tell anyone that it has not: {doubt}"
+)
 _OVERTAKEN = "a message or mail that may correct it came after its approval ({})"
 _RETRYING = "Its outcome is unknown, and this machine sends it again with the same key"
 _DESCRIPTIONS: dict[CallState, str] = {
@@ -124,6 +128,8 @@ def describe_outcome(call: StoredCall) -> str:
     if call.is_in_doubt and call.state not in OPEN_STATES:
         template = _DENIED_IN_DOUBT if call.state == "denied" else _WITHDRAWN_IN_DOUBT
         description = template.format(decider=decider)
+    elif call.state == "denied" and call.reply:
+        description = _DENIED_HERE.format(decider=decider, doubt=call.reply)
     elif call.is_retrying:
         description = _RETRYING
     elif call.is_queued:

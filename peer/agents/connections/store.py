@@ -36,7 +36,8 @@ class StoredCall(NamedTuple):
         turn_id: The latest turn that made it, or that got its result by repeating it.
         reason: The reason for its state, or "".
         send_count: The number of times that it may have taken effect.
-        reply: The body of the reply, without secrets.
+        reply: The body of the reply, without secrets. For a denied call that was never sent, the
+            result of `describe_unrecorded_call`.
         status: The HTTP status code of the reply, or 0.
         is_error: Whether the reply reports a failure.
         due_at: The wall-clock time at which the host starts a process to send it, once approved.
