@@ -13,6 +13,8 @@ from collections.abc import Sequence
 
 from peer.agents.connections.actions import describe_call
 from peer.agents.connections.doubt import list_call_digests
+from peer.agents.connections.mail.store import MailStore
+from peer.agents.connections.permissions import find_connection
 from peer.agents.connections.store import CallStore, StoredCall
 from peer.agents.definition.config import load_agent_config
 from peer.agents.peers import find_owner
@@ -23,12 +25,13 @@ from peer.agents.snapshots.transfer import export_files
 from peer.agents.standby_record import Standby, save_standby
 from peer.agents.turns.causes import get_text
 from peer.agents.turns.rivals import compute_digest
+from peer.agents.turns.states import UNFINISHED_INPUT_STATES
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.bus.mail.updates import MAX_TEXT_BYTES, fit_text, send_update
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.paths import write_private
-from peer.home.text import format_count, format_minute, format_timestamp
+from peer.home.text import format_count, format_minute, format_timestamp, one_line
 from peer.trust.governance.escalations import compose_automatic
 from peer.trust.governance.terms import find_term
 from soma_protocol import limits
@@ -69,6 +72,7 @@ def report_stop(host: LocalPeer, agent: LocalPeer, member: Member) -> None:
         if reminder.added_at >= since_ms
     ]
     losses += _list_undelivered(agent, since_ms)
+    losses += _list_moved_mails(agent, calls, since_ms)
     text = _format_note(host, agent, member, calls, losses, has_files=has_files)
     report = replace(_build_report(member, turns, calls), reminders=reminders)
     with host.home.transaction():
@@ -169,6 +173,26 @@ def _list_undelivered(agent: LocalPeer, since_ms: int) -> list[str]:
         for message in agent.home.messages.list_unacknowledged()
         if message.kind in (Answer.kind, Note.kind, Question.kind) and message.stored_at >= since_ms
     ]
+
+
+def _list_moved_mails(agent: LocalPeer, calls: Sequence[StoredCall], since_ms: int) -> list[str]:
+    """Quote the unfinished mails that are in no copy, and that no poll of the new host finds."""
+    causes = agent.home[TurnStore].list_causes(*UNFINISHED_INPUT_STATES)
+    open_ids = {cause.request_id for cause in causes}
+    losses = {}
+    for call in calls:
+        connection = find_connection(agent, call.connection)
+        if not (connection and connection.imap and call.method == "move"):
+            continue
+        arguments = json.loads(call.data)
+        mail = agent.home[MailStore].find(arguments["id"])
+        if mail and mail.run and mail.request_id in open_ids and mail.stored_at >= since_ms:
+            losses[mail.id] = (
+                f"It has moved this mail to {arguments['folder']}, but has not finished it."
+                f" To have it served, move it back to {mail.folder}:\n"
+                + _quote(one_line(mail.title, limits.line_chars_max))
+            )
+    return [*losses.values()]
 
 
 def _quote(text: str) -> str:
