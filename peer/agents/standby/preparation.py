@@ -64,6 +64,15 @@ def prepare_standby(host: LocalPeer, plan: MovePlan) -> Standby:
     return standby
 
 
+def confirm_move(host: LocalPeer, plan: MovePlan) -> None:
+    """Let a standby's record follow a move, so that a tick completes that as it was confirmed."""
+    with host.home.transaction():
+        if standby := find_standby(host, plan.member.name):
+            confirmed = build_confirmation(plan.config, plan.approved_grants, plan.self_running)
+            standby = replace(standby, directory=plan.config.directory, confirmed=confirmed)
+            save_standby(host, replace(standby, checked=""))
+
+
 def _find_usable_key(host: LocalPeer, member: Member) -> str:
     """Return the agent's key on this machine if that is its spare, or waits to become it."""
     standby = find_standby(host, member.name)

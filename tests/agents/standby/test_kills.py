@@ -128,7 +128,8 @@ def test_tick_completes_a_killed_move_in_the_confirmed_directory(dying):
         dying.mini("agent", "move", "books", str(directory), "--yes")
     dying.mini("tick")
     shown = dying.mini("agent", "show", "books", "--json").json
-    assert shown["directory"] == str(dying.mini.base / "books")
+    assert shown["directory"] == str(directory)
+    assert not (dying.mini.base / "books/NOTES.md").exists()
 
 
 @pytest.mark.parametrize("step", STEP_DOWN_STEPS)

@@ -19,6 +19,7 @@ from peer.agents.moving.handover import request_handover, take_over_folder
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.moving.restore import restore_agent
 from peer.agents.replication.receive import receive_copies
+from peer.agents.standby.preparation import confirm_move
 from peer.agents.standby.step_down import must_step_down, step_down
 from peer.agents.standby_record import find_live_standby
 from peer.agents.turns.limits import find_obstacle
@@ -129,6 +130,7 @@ def _move(
         shown = set(list_move_risks(plan))
         request_id = request_handover(host, member, wait_ms, partial(_announce_wait, member.host))
         take_over_folder(host, member, request_id)
+        confirm_move(host, plan)
         plan = restore_agent(host, plan, request_id)
         warnings += (risk for risk in list_move_risks(plan) if risk not in shown)
         warnings += list_move_warnings(plan)
