@@ -28,7 +28,7 @@ def test_removal_on_a_stolen_machine_leaves_the_agent_with_the_other(prepared, t
     if thief == "mini":
         prepared.move(stolen, living=other)
         prepared.pass_ticks(2)
-    stolen("agent", "remove", "books")
+    assert "keeps its spare key" in stolen("agent", "remove", "books").stdout
     prepared.pass_ticks(2)
     if not adds_again:
         stolen("member", "leave")

@@ -50,6 +50,7 @@ from peer.interfaces.installation.agents import (
 from peer.interfaces.parameters import parse_name
 from peer.platform.terminal import is_terminal
 from peer.service.tick.receiving import fetch_presence
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Member
 from soma_protocol.records import replace
@@ -334,6 +335,8 @@ def remove_command(
     if revoke_command:
         lines.append("its key is deleted here; to revoke it, run this where the steward's key is:")
         lines.append(f"  {revoke_command}")
+        if (member := get_authorization(host).find_member(name)) and (spare := member.spare):
+            lines.append(f"until then, its standby {spare.host} keeps its spare key and secrets")
     if machines := ", ".join(removal.copy_machines):
         lines.append(f"any copy on {machines} stays until you repeat this command there")
     output.print_committed(invocation, value, lambda: lines)
