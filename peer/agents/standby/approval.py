@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.agents.definition.config import decode_agent_config
 from peer.agents.standby_record import Standby, list_standbys
 from peer.home.local_peer import LocalPeer
 from peer.trust.approvals.kinds import (
@@ -46,7 +47,17 @@ def build_takeover(host: LocalPeer, standby: Standby) -> Approval:
             f"it starts paused; undo any grant that is not yours in its agent.toml on {host.name}, "
             f"and run `peer agent add {name}` and `peer agent resume {name}` there"
         )
-    return replace(approval, notes=tuple(notes), needs_terminal=bool(standby.wider_grants))
+    # The loss of a sandbox since the confirmation is among the wider grants.
+    is_exposed = (
+        is_revoked and not decode_agent_config(standby.confirmed.config.encode()).has_sandbox
+    )
+    if is_exposed:
+        notes.append(
+            "a chat cannot approve this: its files come from a revoked key, and would run with your "
+            "rights; deny it if that key was stolen"
+        )
+    needs_terminal = is_exposed or bool(standby.wider_grants)
+    return replace(approval, notes=tuple(notes), needs_terminal=needs_terminal)
 
 
 def is_takeover_denied(host: LocalPeer, standby: Standby) -> bool:
