@@ -539,6 +539,7 @@ class UserDecision:
             as `FIELD=LIMIT`, or as `FIELD` if the call's value is the limit.
         any_fields: The fields for which it allows any value.
         is_from_terminal: Whether the user made it on the author's machine, and not in a chat.
+        is_for_standby: Whether it repeats the revocation of a rule for its agent's standby.
     """
 
     kind: ClassVar[str] = "decision"
@@ -552,6 +553,7 @@ class UserDecision:
     max_fields: FieldNames = ()
     any_fields: FieldNames = ()
     is_from_terminal: bool = False
+    is_for_standby: bool = False
 
 
 @record(kw_only=True)
@@ -604,6 +606,10 @@ class Stopped:
         calls: The newest of those calls.
         inputs: The digests of the newest inputs of those turns.
         reminders: The newest reminders that it has not finished.
+        is_paused: Whether the agent has been paused there since `copy_at`.
+        rules: The digests of the rules that it still had there, or None if it never ran there.
+        cancelled: The ids of the newest requests that were cancelled since `copy_at`.
+        denied: The digests of the newest calls that were denied since then.
     """
 
     kind: ClassVar[str] = "stopped"
@@ -612,6 +618,10 @@ class Stopped:
     calls: Annotated[tuple[StoppedCall, ...], AtMost(limits.handled_ids_max)] = ()
     inputs: Annotated[tuple[ItemId, ...], AtMost(limits.handled_ids_max)] = ()
     reminders: Annotated[tuple[StoppedReminder, ...], AtMost(limits.handled_ids_max)] = ()
+    is_paused: bool = False
+    rules: Annotated[tuple[ItemId, ...], AtMost(limits.handled_ids_max)] | None = None
+    cancelled: Annotated[tuple[ItemId, ...], AtMost(limits.handled_ids_max)] = ()
+    denied: Annotated[tuple[ItemId, ...], AtMost(limits.handled_ids_max)] = ()
 
 
 ControlAction = Literal[

@@ -59,7 +59,7 @@ def set_rule(
     """Add a rule to a connection unless it has it, or revoke it.
 
     Args:
-        home: The agent's database, outside a transaction.
+        home: The agent's database. Only a revocation may be part of a larger transaction.
         connection: The connection's name.
         rule: The rule.
         is_present: True adds it, and False revokes it.
@@ -74,7 +74,7 @@ def set_rule(
     failure: UsageError | None = None
     with keep_spare_definition(home):
         try:
-            with home.transaction():
+            with home.db.atomic(durable=True):
                 directory = _store_rule(home, connection, rule, is_present=is_present)
                 in_transaction()
         except UsageError as error:  # The spare file is then written for the unchanged definition.

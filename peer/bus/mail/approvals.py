@@ -272,6 +272,35 @@ def _send_decision(
     send_items(
         peer, [host], [decision], priority=1, in_transaction=mark_decided, from_person=person
     )
+    if standby := _find_standby_of_rule(peer, host, decision):
+        send_items(peer, [standby], [replace(decision, is_for_standby=True)], priority=1)
+
+
+def _find_rule_copy(peer: LocalPeer, decision: UserDecision) -> Approval | None:
+    """Return this machine's copy of the rule that a decision revokes, if any."""
+    copies = peer.home[ApprovalStore].select(kind=REMOTE_KIND, id=decision.id)
+    return next(
+        (each for each in copies if has_rule_kind(each) and _is_about(decision, each)), None
+    )
+
+
+def _find_standby_of_rule(peer: LocalPeer, host: str, decision: UserDecision) -> str:
+    """Return the third machine that would continue with a rule if its host is dead, or ""."""
+    copy = _find_rule_copy(peer, decision)
+    member = get_authorization(peer).find_member(copy.details["agent"]) if copy else None
+    machine = member.spare.host if member and member.spare else None
+    return machine if machine and machine not in (host, peer.name) else ""
+
+
+def _keep_revocation(peer: LocalPeer, machine: str, decision: UserDecision) -> None:
+    """Mark a rule's copy as revoked, so that a takeover leaves the rule out (STANDBY-11)."""
+    copy = _find_rule_copy(peer, decision)
+    if copy and machine in list_own_machines(peer):
+        note = _describe_transit(copy, copy.details["host"], decision, "")
+        with peer.home.transaction():
+            marked = replace(copy, state=DECIDED, details=copy.details | {"decision": note})
+            peer.home[ApprovalStore].save(marked)
+            request_rule_update(peer)
 
 
 def _make_absence_error(decision: UserDecision) -> NotFoundError:
@@ -633,6 +662,9 @@ def apply_received_decisions(peer: LocalPeer) -> None:
                     marks = {"is_begun": True, "is_rule": has_rule_kind(approval)}
                     _save_decisions(peer, [entry | marks, *entries[index + 1 :]])
                 report = _try_decision(peer, approval, decision)
+            elif decision.is_for_standby and not person:
+                _keep_revocation(peer, entry["from"], decision)
+                report = _Report("")
             elif entry.get("is_begun"):
                 report = _Report(_describe_interruption(peer, decision, entry))
             else:

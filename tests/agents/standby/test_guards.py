@@ -6,11 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from peer.agents.standby.approval import TakeoverApprovals
+from peer.bus.mail.approvals import build_decision, decide_shown_approval
 from soma_protocol import HOUR_MS
+from soma_protocol.errors import UsageError
 from soma_registry import layout
 from tests.support.moves import list_served
-from tests.support.refunds import take_over
-from tests.support.standbys import change_definition, read_standby
+from tests.support.refunds import list_notes, refund_order, take_over
+from tests.support.standbys import change_definition, has_agent, read_standby
 
 pytestmark = pytest.mark.integration
 
@@ -144,3 +147,49 @@ def test_only_the_user_reads_why_a_standby_is_not_ready(prepared):
         for command in (["status", "--json"], ["agent", "list", "--json"], ["doctor"]):
             assert "SHOP_KEY" in machine.run(command).stdout
             assert "SHOP_KEY" not in machine.run(command, env={"OPENCODE": "1"}).stdout
+
+
+def test_chat_cannot_let_a_revoked_hosts_files_run_without_a_sandbox(office):
+    """STANDBY-8."""
+    laptop, mini = office.laptop, office.mini
+    office.prepare()
+    laptop("member", "revoke", "server", "--stolen", "2020-01-01")
+    office.pass_ticks(2, laptop, mini)
+    [question] = office.list_approvals(mini, "takeover")
+    with mini.open("mini") as host, pytest.raises(UsageError, match="a chat cannot approve"):
+        [shown] = TakeoverApprovals(host).list_approvals()
+        decide_shown_approval(host, "mini", build_decision(shown, approve=True), lambda: None)
+    assert "would run with your rights" in " ".join(question["notes"])
+    assert not has_agent(mini)
+
+    laptop("tick")
+    laptop("approve", question["id"])
+    office.pass_ticks(2, laptop, mini)
+    assert has_agent(mini)
+
+
+@pytest.mark.parametrize(("name", "ticks"), [("laptop", 0), ("laptop", 1), ("mini", 0)])
+def test_rule_revoked_during_the_hosts_death_covers_no_call_after_its_revocation(
+    prepared, name, ticks
+):
+    """STANDBY-11."""
+    laptop, mini, machine = prepared.laptop, prepared.mini, getattr(prepared, name)
+    prepared.pass_ticks(1)
+    [rule] = list_rules(machine)
+    machine("approve", rule, "--deny")
+    prepared.pass_ticks(ticks, laptop, mini)
+    laptop("member", "revoke", "server")
+    prepared.pass_ticks(1, mini)
+    assert has_agent(mini)
+    assert "POST" not in (mini.base / "books" / "agent.toml").read_text()
+    assert refund_order(prepared, "A") == []
+
+
+def test_revocation_on_a_living_host_is_confirmed_once(prepared):
+    """STANDBY-11."""
+    prepared.pass_ticks(1)
+    [rule] = list_rules(prepared.laptop)
+    prepared.laptop("approve", rule, "--deny")
+    prepared.pass_ticks(3)
+    [note] = list_notes(prepared)
+    assert note.startswith("Revoked the rule")
