@@ -53,8 +53,8 @@ def build_takeover(host: LocalPeer, standby: Standby) -> Approval:
     )
     if is_exposed:
         notes.append(
-            "a chat cannot approve this: its files come from a revoked key, and would run with your "
-            "rights; deny it if that key was stolen"
+            "a chat cannot approve this: its files come from a revoked key, and would run with "
+            "your rights; deny it if that key was stolen"
         )
     needs_terminal = is_exposed or bool(standby.wider_grants)
     return replace(approval, notes=tuple(notes), needs_terminal=needs_terminal)

@@ -156,9 +156,10 @@ def test_chat_cannot_let_a_revoked_hosts_files_run_without_a_sandbox(office):
     laptop("member", "revoke", "server", "--stolen", "2020-01-01")
     office.pass_ticks(2, laptop, mini)
     [question] = office.list_approvals(mini, "takeover")
-    with mini.open("mini") as host, pytest.raises(UsageError, match="a chat cannot approve"):
+    with mini.open("mini") as host:
         [shown] = TakeoverApprovals(host).list_approvals()
-        decide_shown_approval(host, "mini", build_decision(shown, approve=True), lambda: None)
+        with pytest.raises(UsageError, match="a chat cannot approve"):
+            decide_shown_approval(host, "mini", build_decision(shown, approve=True), lambda: None)
     assert "would run with your rights" in " ".join(question["notes"])
     assert not has_agent(mini)
 
