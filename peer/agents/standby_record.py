@@ -42,6 +42,7 @@ class Standby:
         is_scheduled: Whether a job or a service ticks this machine. A tick does not need that.
         is_removed: Whether the host has announced the agent's removal.
         alone_at: The latest tick in which this machine had no sign of any third one.
+        is_replaced: Whether it was the host, and has lost the agent without a handover.
         unsure_at: When it stepped down for a host that still seemed dead, or 0.
         loss: Identifies the host's present silence while the owner is asked about it, or "".
         reason: Why the owner is asked.
@@ -58,6 +59,7 @@ class Standby:
     is_scheduled: bool = True
     is_removed: bool = False
     alone_at: int = 0
+    is_replaced: bool = False
     unsure_at: int = 0
     loss: str = ""
     reason: str = ""
@@ -86,7 +88,7 @@ def save_standby(host: LocalPeer, standby: Standby) -> None:
 
 
 def _select_news(standby: Standby) -> object:
-    flags = (standby.is_scheduled, bool(standby.checked), bool(standby.loss))
+    flags = (standby.is_scheduled, bool(standby.checked), bool(standby.loss), standby.is_replaced)
     return standby.key, standby.directory, standby.obstacles, standby.wider_grants, flags
 
 

@@ -49,6 +49,7 @@ class StandbyReport:
     directory: str
     problems: tuple[str, ...]
     is_asking: bool
+    is_replaced: bool = False
 
 
 @record
@@ -63,8 +64,8 @@ class StandbyStatus(JsonModel):
         move_command: The command with which it takes over at once.
         is_asking: Whether it has asked for a takeover during the host's present silence.
         approval: The ID of that approval while it is open, or "".
-        replaced_at: When the agent's host took it over with a spare key, or None unless that was
-            within the last week.
+        replaced_at: When the agent's host took it over from this machine, or None unless that was
+            within the last week and without a handover.
     """
 
     machine: str
@@ -109,6 +110,7 @@ def _build_report(standby: Standby) -> StandbyReport:
         directory=standby.directory,
         problems=tuple(one_line(text, _MAX_PROBLEM_CHARS) for text in problems[:_MAX_PROBLEMS]),
         is_asking=bool(standby.loss),
+        is_replaced=standby.is_replaced,
     )
 
 
@@ -151,7 +153,8 @@ def describe_standby(host: LocalPeer, member: Member) -> StandbyStatus | None:
     problems += [] if spare else [unlisted]
     problems = [absence] if absence else problems
     directory = quote_argument(report.directory) if report else "DIR"
-    term = find_term(host.home, member.keys[-1].key) if spare and member.term else None
+    is_replaced = spare and member.term and (report is None or report.is_replaced)
+    term = find_term(host.home, member.keys[-1].key) if is_replaced else None
     is_recent = term is not None and host.clock.wall_ms() - term.at < _RECENT_MS
     return StandbyStatus(
         machine=machine,

@@ -60,8 +60,10 @@ def list_calls(office: Office, machine: Machine | None = None) -> dict[str, tupl
 
 
 def list_notes(office: Office) -> list[str]:
-    """Return the notes in the owner's inbox."""
-    return [row["text"] for row in office.laptop("inbox", "--json").json if row["kind"] == "note"]
+    """Return the notes in the owner's inbox, except for the announcement of a takeover."""
+    rows = office.laptop("inbox", "--json").json
+    notes = [row["text"] for row in rows if row["kind"] == "note"]
+    return [text for text in notes if " seems dead, so " not in text]
 
 
 def send_approved(office: Office, machine: Machine | None = None) -> list[str]:

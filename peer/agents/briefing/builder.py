@@ -34,7 +34,7 @@ from peer.agents.briefing.models import (
 from peer.agents.briefing.notices import is_outdated_notice
 from peer.agents.connections.kept_servers import explain_lost_state
 from peer.agents.connections.results import CallResult
-from peer.agents.connections.states import describe_outcome
+from peer.agents.connections.states import compute_approval_id, describe_outcome
 from peer.agents.connections.store import CALL, CallStore, StoredCall
 from peer.agents.definition.config import HEARTBEAT, load_agent_config
 from peer.agents.definition.directory import read_checklist
@@ -346,6 +346,7 @@ def _list_held_calls(peer: LocalPeer, turn: TurnRecord) -> list[HeldCall]:
     rows = [
         HeldCall(
             id=call.id,
+            approval=compute_approval_id(peer.name, call),
             request=request_ids.get(call.subject, ""),
             **call.call._replace(data=truncate(call.data, _PARAGRAPH_CHARS))._asdict(),
         )

@@ -59,6 +59,7 @@ class HeldCall(TypedRow):
         id: Its id, for `Turn.withdraw_call`.
         request: The id of the request that waits for it.
         data: The start of its data.
+        approval: The id that the owner sees, which changes whenever the owner is asked again.
     """
 
     id: str
@@ -69,6 +70,7 @@ class HeldCall(TypedRow):
     data: str
     headers: str = ""
     uploads: str = ""
+    approval: str = ""
 
 
 class TurnMail(TypedRow):

@@ -146,9 +146,9 @@ _LINKED_HINT = """\
 . Rate each one that you find right, outdated or wrong; that decides what your team sees"""
 
 _DOUBT_NOTICE = """\
-Because of a restore, a repair or a move, you may have begun this work without a record, \
-or may also be doing it on another machine. \
-Check what is already done. Changes to your files may be lost, even those listed above; redo the \
+Because of a restore, a repair or a change of machine, you may have begun this work without a \
+record, or may also be doing it on another machine. Any result that is shown to you is real. \
+Check what else is already done. Your recent changes to files, if any, may be lost; redo the \
 missing ones. Each changing call to a connection for this work is held for your owner's approval."""
 
 _STEERING_NOTICE = """\
@@ -577,7 +577,10 @@ def _format_connections(
         for rule in () if briefing.is_confined else connection.allow:
             label = "Allowed without approval"
             if lost_limit := describe_lost_limit(peer, rule):
-                label = f"Needs approval for now (its daily limit counts as {lost_limit})"
+                label = (
+                    "Each changing call needs approval for now, also under this rule"
+                    f" (its daily limit counts as {lost_limit})"
+                )
             yield f"{label}: {truncate(describe_rule(rule), _RULE_CHARS)}."
         if connection.approvers:
             yield f"Its held calls can also be approved by {', '.join(connection.approvers)}."
@@ -598,7 +601,8 @@ def _format_held_calls(briefing: TurnBriefing, config: AgentConfig) -> Iterator[
 def _format_held_call(row: HeldCall) -> str:
     call = Call(row.connection, row.method, row.path, row.data, row.headers, row.uploads)
     text = one_line(format_call(call), _CALL_DATA_CHARS)
-    return f"Call {row.id[:8]} for request {row.request[:8]}:\n{quote_untrusted(text)}"
+    id = row.approval or row.id
+    return f"Call {id[:8]} for request {row.request[:8]}:\n{quote_untrusted(text)}"
 
 
 def _format_call_result(call: TurnCall, text: str, paths: Sequence[str]) -> str:

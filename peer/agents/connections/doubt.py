@@ -146,7 +146,7 @@ def describe_rival_call(home: Home, call: StoredCall) -> str:
 def describe_rivals(home: Home) -> str:
     """Return a clause if other machines may still run an agent, or else ""."""
     machines = " or ".join(list_rivals(home))
-    return machines and f"{machines} may have made this call, because it had not stopped the agent"
+    return machines and f"{machines} may have made this call before or after the takeover"
 
 
 def record_held_rule(home: Home) -> None:

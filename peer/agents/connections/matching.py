@@ -90,7 +90,7 @@ def _list_violations(
     if not (rule.per_day or rule.summed_fields):
         return
     if history is None:
-        yield "daily limits count as used up for a day after a restore, a repair or a forced move"
+        yield "daily limits count as used up for a day after a takeover or a loss of records"
         return
     usage = measure_usage(rule, connection, history)
     if rule.per_day and usage.call_count >= rule.per_day:

@@ -2,7 +2,7 @@
 
 | Event                             | Inputs up to then | Daily limits and routines' next runs |
 |-----------------------------------|-------------------|--------------------------------------|
-| It reports that it has not worked | Stay in doubt     | As after the takeover                |
+| It reports that it has not worked | Stay in doubt     | Limits continue from the copy        |
 | It reports that it has worked     | Stay in doubt     | Start again, as after a move         |
 | It is revoked, or confirmed off   | Stay in doubt     | Start again, as after a move         |
 
@@ -29,6 +29,7 @@ from peer.agents.turns.rivals import (
     save_rivals,
 )
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.trust.approvals.kinds import (
     RIVAL_KIND,
     ApprovalKind,
@@ -67,7 +68,17 @@ def receive_report(agent: LocalPeer, item: Item, audience: str) -> None:
     )
     if report.has_worked or machine in list_rivals(agent.home):
         _end_rival(agent, machine, has_worked=report.has_worked)
+    [stop, *others] = rivalry.awaited
+    if not (report.has_worked or others) and stop.term == report.term:
+        _resume_limits(agent, stop)
     _hold_reported_calls(agent)
+
+
+def _resume_limits(agent: LocalPeer, stop: AwaitedStop) -> None:
+    """Let daily limits count the copy's calls, unless something since the takeover has lost any."""
+    state = agent.home.state
+    if state.get(state_keys.CALLS_LOST_UNTIL) == stop.replaced_at:
+        state.put_all({state_keys.CALLS_LOST_UNTIL: stop.calls_lost_until or None})
 
 
 def _end_rival(agent: LocalPeer, machine: str, *, has_worked: bool) -> None:

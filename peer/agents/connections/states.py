@@ -138,7 +138,8 @@ def describe_outcome(call: StoredCall) -> str:
         description = "This machine has not made it yet, and does so once it has news or approval"
     elif call.state == "failed" and call.approved_until:
         description += " within a day, unchanged, without a new approval"
-    reason = call.reason or (call.exceeded_limit if call.state == "held" else "")
+    limit = call.exceeded_limit if call.state == "held" else ""
+    reason = "; also, ".join(filter(None, [limit, call.reason]))
     if reason and call.state == "denied":
         description += ". The reason"
     text = f"{': '.join(filter(None, [description, reason])).removesuffix('.')}."

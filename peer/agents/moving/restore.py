@@ -153,14 +153,15 @@ def _fill_home(host: LocalPeer, plan: MovePlan, standby: Standby | None, databas
         if standby is None:
             database.state.put(state_keys.PREDECESSOR_KEY, plan.member.keys[-1].key)
             database.state.put(state_keys.DOUBT_AWAITS_ADMISSION, host.clock.wall_ms())
-        _record_rivals(agent, host, plan, has_spare=standby is not None)
+        now_ms = host.clock.wall_ms()
+        _record_rivals(agent, host, plan, now_ms, has_spare=standby is not None)
         if standby is not None and _is_unasked(host, standby):
             _announce_takeover(agent, host, plan.member.host)
         if standby is not None and standby.wider_grants and plan.member.host == host.name:
             pause_agent(agent)  # Its revoked host may have got these grants from a thief.
         if not plan.is_final:
             _end_lost_turn(agent)
-            begin_doubt(database, host.clock.wall_ms())
+            begin_doubt(database, now_ms)
             _await_senders(agent, host, plan.member.host)
     definition = database.state.get(state_keys.AGENT_DEFINITION)
     if definition and not os.path.lexists(os.path.join(plan.config.directory, DEFINITION_FILE)):
@@ -169,15 +170,17 @@ def _fill_home(host: LocalPeer, plan: MovePlan, standby: Standby | None, databas
         _sign_term(host, agent, plan, standby)
 
 
-def _record_rivals(agent: LocalPeer, host: LocalPeer, plan: MovePlan, *, has_spare: bool) -> None:
+def _record_rivals(
+    agent: LocalPeer, host: LocalPeer, plan: MovePlan, now_ms: int, *, has_spare: bool
+) -> None:
     """Record the other machines that may still run an agent (STANDBY-5)."""
     home, member = agent.home, plan.member
     if host.name in (rivals := {*list_rivals(home)}):
         save_rivals(home, rivals - {host.name})
-        begin_doubt(home, host.clock.wall_ms())  # The copy lacks this machine's latest calls.
+        begin_doubt(home, now_ms)  # The copy lacks this machine's latest calls.
     if has_spare and not plan.is_final:
         machines = {entry.host or member.host for entry in member.live_keys}
-        add_rivals(home, machines - {host.name}, member.term + 1)
+        add_rivals(home, machines - {host.name}, member.term + 1, now_ms)
 
 
 def _is_unasked(host: LocalPeer, standby: Standby) -> bool:

@@ -107,5 +107,6 @@ def _build_record(host: LocalPeer, agent: LocalPeer, member: Member) -> Standby:
         confirmed=build_confirmation(
             config, list_inherited_grants(agent, config), list_self_running(copy)
         ),
+        is_replaced=not agent.home.state.has(state_keys.IS_HANDED_OVER),
         unsure_at=host.clock.wall_ms() if row is None or is_unresponsive(host, row) else 0,
     )

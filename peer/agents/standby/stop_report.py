@@ -75,6 +75,8 @@ def report_stop(host: LocalPeer, agent: LocalPeer, member: Member) -> None:
     losses += _list_moved_mails(agent, calls, since_ms)
     text = _format_note(host, agent, member, calls, losses, has_files=has_files)
     report = replace(_build_report(member, turns, calls), reminders=reminders)
+    if agent.home.state.get(state_keys.CALLS_LOST_UNTIL) > since_ms:  # It cannot know its work.
+        report = replace(report, has_worked=True)
     with host.home.transaction():
         send_update(host, agent.address, report)
         if text:

@@ -26,12 +26,16 @@ class AwaitedStop:
         term: The term that has replaced it. A report for an earlier one is about another stop.
         is_asked: Whether it has kept a rule from covering a call, so that the owner is asked.
         reminders: The digests of the reminders in the copy from which the agent has continued.
+        replaced_at: The wall-clock time of the takeover, which has used up the daily limits.
+        calls_lost_until: The time of the last loss of calls before that, or 0.
     """
 
     machine: wire.PeerName
     term: wire.Count
     is_asked: bool = False
     reminders: tuple[wire.ItemId, ...] = ()
+    replaced_at: wire.Millis = 0
+    calls_lost_until: wire.Millis = 0
 
 
 @record(kw_only=True)
@@ -75,13 +79,22 @@ def save_rivalry(home: Home, rivalry: Rivalry) -> None:
     home.state.put(state_keys.RIVALRY, json.dumps(wire.dump(rivalry)))
 
 
-def add_rivals(home: Home, machines: Collection[str], term: int) -> None:
-    """Record the machines that may not know of a new term."""
+def add_rivals(home: Home, machines: Collection[str], term: int, now_ms: int) -> None:
+    """Record the machines that may not know of a new term, before its doubt begins."""
     rivalry = load_rivalry(home)
     kept = [stop for stop in rivalry.awaited if stop.machine not in machines]
     rows = home.db.read("SELECT name, added_at FROM routine WHERE set_by = 'agent'")
     known = tuple(compute_reminder_digest(name, added_at) for name, added_at in rows)
-    added = [AwaitedStop(machine=name, term=term, reminders=known) for name in sorted(machines)]
+    added = [
+        AwaitedStop(
+            machine=name,
+            term=term,
+            reminders=known,
+            replaced_at=now_ms,
+            calls_lost_until=home.state.get(state_keys.CALLS_LOST_UNTIL),
+        )
+        for name in sorted(machines)
+    ]
     save_rivalry(home, replace(rivalry, awaited=(*kept, *added)))
     save_rivals(home, {*list_rivals(home), *machines})
 

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from contextlib import suppress
 
 from peer.agents.connections.login_store import has_login
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
 from peer.agents.definition.engine_keys import list_engine_warnings
-from peer.agents.identities import get_agent_folder
+from peer.agents.identities import get_agent_folder, get_key_state
 from peer.agents.moving.plan import MovePlan
 from peer.agents.replication.copies import sort_omissions
 from peer.agents.snapshots.scan import format_path
 from peer.agents.standby.evidence import has_contact
-from peer.agents.standby_record import find_live_standby
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import load_connection_secrets
 from peer.home.storage.paths import get_share_directory
@@ -91,7 +91,8 @@ def list_move_risks(plan: MovePlan) -> Iterator[str]:
     """Yield the warnings about a move. A standby's secrets and logins are kept."""
     host, machine, config = plan.request.host, plan.member.host, plan.config
     folder = get_agent_folder(host, plan.member.name)
-    has_spare = find_live_standby(host, plan.member) is not None
+    # The standby's record ends with the move, but its key stays.
+    has_spare = os.path.isdir(folder) and get_key_state(plan.member, folder) in ("spare", "active")
     yield from list_copy_risks(plan)
     stored = load_connection_secrets(folder) if has_spare else {}
     if keys := ", ".join(config.list_missing_keys(stored)):

@@ -218,9 +218,12 @@ def _format_standbys(agents: Sequence[AgentSummary]) -> Iterator[str]:
             state = "ready" if standby.is_ready else "not ready"
             groups[f"{standby.machine} is {state}"].append(agent.name)
     yield from (f"{state} for {', '.join(names)}" for state, names in groups.items())
-    moved = [agent for agent in agents if agent.standby and agent.standby.replaced_at]
-    if names := [agent.name for agent in moved if not agent.rival_hosts]:  # Those have an item.
-        yield f"{', '.join(names)} taken over; to move back: `peer agent show {names[0]}`"
+    moved = defaultdict(list)
+    for agent in agents:
+        if agent.standby and agent.standby.replaced_at:
+            moved[agent.machine].append(agent.name)
+    for machine, names in moved.items():
+        yield f"{machine} has taken over {', '.join(names)}: `peer agent show {names[0]}`"
 
 
 def _format_agents(agents: Sequence[AgentSummary], columns: int | None, limit: int) -> list[str]:

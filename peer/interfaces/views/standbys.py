@@ -19,7 +19,7 @@ def list_standby_items(peer: LocalPeer, agent: AgentSummary) -> Iterator[ActionI
         rivals = " and ".join(agent.rival_hosts)
         text = f"{agent.machine} has taken over {name}; its calls are held until {rivals} stops it"
         remedy = f"start {rivals}, or decide each changing call with `peer approve`"
-        if standby:
+        if standby and standby.replaced_at:
             remedy += f"; {suggest_return(standby)}"
         yield make_action_item(peer, "taken_over", name, text, remedy, severity="warn")
     if standby and not standby.is_ready and standby.machine not in agent.rival_hosts:

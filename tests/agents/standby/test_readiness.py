@@ -28,7 +28,7 @@ def store_token(machine):
     machine("agent", "secret", "books", "SHOP_TOKEN", "--file", str(machine.base / "token"))
 
 
-def test_secret_is_stored_on_the_standby_and_serves_after_a_move(office):
+def test_secret_is_stored_on_the_standby_and_serves_after_a_move(office, monkeypatch):
     laptop, mini = office.laptop, office.mini
     change_definition(office, lambda text: text + HEADER)
     result = office.prepare()
@@ -54,8 +54,10 @@ def test_secret_is_stored_on_the_standby_and_serves_after_a_move(office):
     assert "with its spare key" in plan
     assert "make server its standby" in plan
     assert "will be missing" not in plan
+    monkeypatch.setattr("peer.interfaces.formatting.output.print_warning", (warnings := []).append)
     moved = office.move(mini, living=office.server)
     assert (moved["missing_secrets"], moved["standby"]) == ([], "server")
+    assert not [text for text in warnings if "SHOP_TOKEN" in text]
 
 
 def test_command_asks_for_missing_secrets_at_a_terminal(office, monkeypatch):

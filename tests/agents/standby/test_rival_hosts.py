@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from unittest.mock import Mock
 
 import pytest
 
+from peer.agents.briefing.prompt import format_briefing
+from peer.agents.connections.doubt import begin_doubt
 from peer.agents.connections.rivals import receive_report
+from peer.agents.connections.states import describe_outcome
+from peer.agents.connections.store import CallStore
 from peer.agents.identities import clear_identity
 from peer.agents.moving.restore import restore_agent
 from peer.agents.standby_record import find_standby, save_standby
@@ -217,19 +222,75 @@ def test_owner_confirms_from_another_machine_that_the_old_host_is_off(prepared):
     assert "HAS MADE" in list_calls(office)["A"][1]
 
 
-def test_daily_limit_is_used_up_for_a_day_after_a_takeover(office, request):
-    """STANDBY-5."""
-    rule = '{call = "POST /refunds", per_day = 5, fields = {order = {match = ["A", "B"]}}}'
+@pytest.fixture
+def limited(office, request):
+    """Return a prepared office whose rule allows two refunds a day, of which one is made."""
+    rule = '{call = "POST /refunds", per_day = 2, fields = {order = {match = ["A", "B", "C"]}}}'
     change_definition(office, lambda text: text.replace('"POST /refunds"', rule))
     request.getfixturevalue("prepared")
-    office.ask("Hello.")
-    take_over(office)
+    assert refund_order(office, "A", office.server) == ["A"]
     office.pass_ticks(2)
-    assert refund_order(office, "A") == []
-    assert "may have made this call" not in list_calls(office)["A"][1]
+    office.ask("Hello.")
+    return office
+
+
+def test_daily_limit_continues_once_the_old_host_reports_no_work(limited):
+    """STANDBY-5."""
+    take_over(limited)
+    limited.pass_ticks(2)
+    assert refund_order(limited, "B") == ["A", "B"]
+    assert refund_order(limited, "C") == ["A", "B"]
+    assert "the limit of 2 calls a day is used up" in list_calls(limited)["C"][1]
+
+
+@pytest.mark.parametrize("cause", ["work", "loss before", "loss there", "loss here"])
+def test_daily_limit_stays_used_up_for_a_day_if_calls_may_be_unknown(limited, cause):
+    """STANDBY-5."""
+    office = limited
+
+    def lose_records(machine):
+        office.offset_ms += 1_000
+        with machine.open("books") as agent, agent.home.transaction():
+            begin_doubt(agent.home, agent.clock.wall_ms())
+
+    if cause == "loss before":
+        lose_records(office.server)
+        serve(office, office.server)
+        office.pass_ticks(2)
+        office.ask("Hello.")
+    with cut_off(office, office.server):
+        if cause == "work":
+            serve(office, office.server)
+        take_over(office)
+        if cause in ("loss there", "loss here"):
+            lose_records(office.server if cause == "loss there" else office.mini)
+    office.pass_ticks(2)
+    assert refund_order(office, "B") == ["A"]
+    notes = list_calls(office)["B"][1]
+    assert "may have made this call" not in notes
+    assert "used up for a day after a takeover" in notes
     office.offset_ms += DAY_MS
     office.pass_ticks(2)
-    assert refund_order(office, "B") == ["B"]
+    assert refund_order(office, "C") == ["A", "C"]
+
+
+def test_briefing_names_an_inherited_call_as_its_approval_does_with_both_reasons(limited):
+    """STANDBY-5."""
+    office = limited
+    refund_order(office, "B", office.server)
+    refund_order(office, "C", office.server)
+    office.pass_ticks(2)
+    office.ask("Hello.")
+    take_over(office)
+    [briefing] = take_turns(office.mini)
+    approval_id = list_calls(office)["C"][0]
+    with office.mini.open("books") as agent:
+        text = format_briefing(agent, briefing, "")
+        [outcome] = map(describe_outcome, agent.home[CallStore].list_open())
+    assert f"Call {approval_id} for request" in text
+    assert briefing.held_calls[0].id[:8] not in text
+    assert re.search("waits for approval: it is beyond its rule.*server may have made", outcome)
+    assert "Each changing call needs approval for now, also under this rule" in text
 
 
 def test_denial_keeps_calls_held_until_the_old_host_is_revoked(prepared):

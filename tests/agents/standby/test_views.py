@@ -110,6 +110,7 @@ def test_status_shows_a_takeover_and_the_old_host_becomes_a_ready_standby(office
         assert item["text"] == "mini has taken over books; its calls are held until server stops it"
         assert "to move it back, run `peer agent move books" in item["remedy"]
         assert not read_standby(machine)["is_ready"]
+        assert "mini has taken over books: `peer agent show books`" in machine("status").stdout
     office.server.run(["tick", "--as", "books"])
     assert not [item for item in read_items(office.server).values() if "remove" in item["remedy"]]
 
@@ -119,7 +120,7 @@ def test_status_shows_a_takeover_and_the_old_host_becomes_a_ready_standby(office
         assert (standby["machine"], standby["problems"]) == ("server", [])
         assert standby["move_command"] == f"peer agent move books {office.directory}"
         assert not {"taken_over", "moved_agent", "revoked_key"} & read_items(machine).keys()
-        assert "books taken over; to move back" in machine("status").stdout
+        assert "mini has taken over books" in machine("status").stdout
     rules = office.laptop("approve", "--all", "--json").json
     assert [rule["from"] for rule in rules if "/refunds" in rule["text"]] == ["mini"]
 
@@ -127,6 +128,9 @@ def test_status_shows_a_takeover_and_the_old_host_becomes_a_ready_standby(office
     office.pass_ticks(3)
     standby = read_standby(office.laptop)
     assert (standby["machine"], standby["problems"]) == ("mini", [])
+    for machine in office.machines:
+        assert "taken over" not in machine("status").stdout
+        assert "move it back" not in machine("agent", "show", "books").stdout
 
 
 def test_restored_standby_is_ready_and_takes_over(office):
