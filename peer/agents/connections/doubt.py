@@ -130,6 +130,12 @@ def list_call_digests(call: StoredCall) -> list[str]:
     return [compute_digest(*form) for form in dict.fromkeys((call.original, call.call))]
 
 
+def compute_denial_digest(home: Home, call: StoredCall) -> str:
+    """Return the name of a denied call in a stop report. It concerns no other request."""
+    turn = home[TurnStore].find_turn(call.turn_id)
+    return compute_digest(turn.request_id if turn else "", *call.original)
+
+
 def describe_rival_call(home: Home, call: StoredCall) -> str:
     """Return a clause if a replaced host has reported an identical call, or else ""."""
     digests = list_call_digests(call)

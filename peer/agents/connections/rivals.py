@@ -7,7 +7,7 @@
 | It is revoked, or confirmed off   | Stay in doubt     | Start again, as after a move         |
 
 A machine that was confirmed off may still report. Open approvals keep their IDs, except for the
-calls that a report names.
+calls that a report names. A report also brings the owner's stops, and never a right (STANDBY-12).
 """
 
 from __future__ import annotations
@@ -15,19 +15,27 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
-from peer.agents.connections.doubt import describe_rival_call, extend_doubt
+from peer.agents.connections.approvals import decide_call
+from peer.agents.connections.doubt import compute_denial_digest, describe_rival_call, extend_doubt
 from peer.agents.connections.states import hold_again, save_call
 from peer.agents.connections.store import CallStore
+from peer.agents.definition.editing import set_rule
+from peer.agents.journal.store import CANCELLATION, JournalStore
 from peer.agents.peers import iter_hosted_agents, open_host
 from peer.agents.routines.inheritance import inherit_reminders
+from peer.agents.turns.cancellation import cancel_request
+from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.rivals import (
     AwaitedStop,
     RivalCall,
+    index_rules,
     list_rivals,
     load_rivalry,
     save_rivalry,
     save_rivals,
 )
+from peer.agents.turns.states import load_state
+from peer.agents.turns.store import Request, TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.trust.approvals.kinds import (
@@ -35,6 +43,7 @@ from peer.trust.approvals.kinds import (
     ApprovalKind,
     build_approval,
     load_salt,
+    request_rule_update,
     request_update,
     require_approval,
     store_decision,
@@ -72,6 +81,41 @@ def receive_report(agent: LocalPeer, item: Item, audience: str) -> None:
     if not (report.has_worked or others) and stop.term == report.term:
         _resume_limits(agent, stop)
     _hold_reported_calls(agent)
+    copied = {each for stop in rivalry.awaited if stop not in awaited for each in stop.rules}
+    _revoke_rules(agent, set() if report.rules is None else copied - {*report.rules})
+    _repeat_stops(agent, report, machine)
+
+
+def _revoke_rules(agent: LocalPeer, digests: set[str]) -> None:
+    rules = index_rules(agent.home)
+    revoked = [rules[digest] for digest in sorted(digests & rules.keys())]
+    for connection, rule in revoked:
+        try:
+            set_rule(agent.home, connection, rule, is_present=False)
+        except UsageError:  # The stored definition is damaged, and the rule must not apply.
+            pause_agent(agent)
+    if revoked:
+        request_update(agent)
+        with suppress(HomeError), open_host(agent) as host:
+            request_rule_update(host)
+
+
+def _repeat_stops(agent: LocalPeer, report: Stopped, machine: str) -> None:
+    """Apply the pause, the denials and the cancellations that a replaced host has reported."""
+    home = agent.home
+    if report.is_paused:
+        pause_agent(agent)
+    for call in home[CallStore].list_open():
+        if call.state != "sending" and compute_denial_digest(home, call) in report.denied:
+            decide_call(agent, call, approve=False, reason=f"it was denied on {machine}")
+    stored = home[TurnStore].load_requests(report.cancelled)
+    for id in dict.fromkeys(report.cancelled):
+        # One that has yet to arrive is then cancelled at once.
+        request = stored.get(id) or Request(id, "", agent.clock.wall_ms(), is_by_owner=True)
+        if not request.cancelled_at and load_state(agent, id) != "done":
+            cancel_request(agent, request)
+            for turn in home[TurnStore].list_request_turns(id)[-1:]:
+                home[JournalStore].add_entry(turn.id, CANCELLATION, result="")
 
 
 def _resume_limits(agent: LocalPeer, stop: AwaitedStop) -> None:

@@ -14,11 +14,12 @@ from functools import partial
 
 from peer.agents import hosting, identities
 from peer.agents.connections.doubt import begin_doubt
+from peer.agents.connections.rules import build_rule_approval
 from peer.agents.connections.states import ABSENT, save_call
 from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import Routine, save_agent_config
 from peer.agents.definition.directory import DEFINITION_FILE, write_definition
-from peer.agents.definition.editing import keep_spare_definition
+from peer.agents.definition.editing import keep_spare_definition, set_rule
 from peer.agents.moving import files
 from peer.agents.moving.plan import MovePlan, find_movable_agent, is_restored, plan_move
 from peer.agents.peers import find_owner
@@ -43,7 +44,7 @@ from peer.home.storage import Home, open_home_in, state_keys, statistics
 from peer.home.storage.mail.blobs import BLOB_FOLDER, FolderBlobStore
 from peer.home.storage.mail.lasting import LASTING_KINDS
 from peer.home.storage.mail.resending import ResendStore
-from peer.trust.approvals.kinds import TAKEOVER_KIND
+from peer.trust.approvals.kinds import DECIDED, REMOTE_KIND, TAKEOVER_KIND
 from peer.trust.approvals.store import ApprovalStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.escalations import compose_automatic
@@ -166,8 +167,18 @@ def _fill_home(host: LocalPeer, plan: MovePlan, standby: Standby | None, databas
     definition = database.state.get(state_keys.AGENT_DEFINITION)
     if definition and not os.path.lexists(os.path.join(plan.config.directory, DEFINITION_FILE)):
         write_definition(plan.config.directory, definition)
+    _remove_revoked_rules(agent, host, plan)
     if standby is not None:
         _sign_term(host, agent, plan, standby)
+
+
+def _remove_revoked_rules(agent: LocalPeer, host: LocalPeer, plan: MovePlan) -> None:
+    """Revoke the rules whose revocation was on its way to the former host (STANDBY-11)."""
+    revoked = {each.id for each in host.home[ApprovalStore].select(kind=REMOTE_KIND, state=DECIDED)}
+    for connection in plan.config.connections:
+        for rule in connection.allow:
+            if build_rule_approval(host, agent, connection, rule).id in revoked:
+                set_rule(agent.home, connection.name, rule, is_present=False)
 
 
 def _record_rivals(

@@ -12,7 +12,7 @@ import os
 from collections.abc import Sequence
 
 from peer.agents.connections.actions import describe_call
-from peer.agents.connections.doubt import list_call_digests
+from peer.agents.connections.doubt import compute_denial_digest, list_call_digests
 from peer.agents.connections.mail.store import MailStore
 from peer.agents.connections.permissions import find_connection
 from peer.agents.connections.store import CallStore, StoredCall
@@ -24,7 +24,7 @@ from peer.agents.routines.inheritance import export_reminders
 from peer.agents.snapshots.transfer import export_files
 from peer.agents.standby_record import Standby, save_standby
 from peer.agents.turns.causes import get_text
-from peer.agents.turns.rivals import compute_digest
+from peer.agents.turns.rivals import compute_digest, index_rules
 from peer.agents.turns.states import UNFINISHED_INPUT_STATES
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.bus.mail.updates import MAX_TEXT_BYTES, fit_text, send_update
@@ -73,8 +73,15 @@ def report_stop(host: LocalPeer, agent: LocalPeer, member: Member) -> None:
     ]
     losses += _list_undelivered(agent, since_ms)
     losses += _list_moved_mails(agent, calls, since_ms)
+    is_paused = agent.home.state.get(state_keys.AGENT_PAUSED_AT) > since_ms
+    if is_paused:
+        losses.append(
+            f"It was paused on {host.name}, so it pauses on {member.host} too."
+            f" To continue, run `peer agent resume {agent.name}`."
+        )
     text = _format_note(host, agent, member, calls, losses, has_files=has_files)
     report = replace(_build_report(member, turns, calls), reminders=reminders)
+    report = _add_stops(agent, replace(report, is_paused=is_paused), since_ms)
     if agent.home.state.get(state_keys.CALLS_LOST_UNTIL) > since_ms:  # It cannot know its work.
         report = replace(report, has_worked=True)
     with host.home.transaction():
@@ -118,6 +125,20 @@ def _build_report(
         calls=tuple(entries[-_MAX_LISTED_CALLS:]),
         inputs=tuple(inputs)[-limits.handled_ids_max :],
     )
+
+
+def _add_stops(agent: LocalPeer, report: Stopped, since_ms: int) -> Stopped:
+    """Add the remaining rules, the cancellations and the denials to a report (STANDBY-12)."""
+    home = agent.home
+    rules = tuple(index_rules(home))[:_MAX_LISTED_CALLS]  # The new host revokes any others.
+    sql = "SELECT id FROM request WHERE cancelled_at > ? ORDER BY cancelled_at DESC LIMIT ?"
+    cancelled = tuple(row[0] for row in home.db.read(sql, since_ms, _MAX_LISTED_CALLS))
+    calls = home[CallStore].list_changed_since(since_ms)
+    denied = [compute_denial_digest(home, call) for call in calls if call.state == "denied"]
+    del denied[_MAX_LISTED_CALLS:]
+    room = limits.handled_ids_max - len(rules) - len(cancelled) - len(denied)
+    inputs = report.inputs[-room:]
+    return replace(report, inputs=inputs, rules=rules, cancelled=cancelled, denied=tuple(denied))
 
 
 def _has_unsent_files(agent: LocalPeer) -> bool:

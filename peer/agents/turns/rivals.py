@@ -11,6 +11,8 @@ import json
 from collections.abc import Collection
 from hashlib import sha256
 
+from peer.agents.definition.config import Rule, load_agent_config
+from peer.agents.definition.rules import hash_rule
 from peer.home.storage import Home, state_keys
 from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError
@@ -26,6 +28,7 @@ class AwaitedStop:
         term: The term that has replaced it. A report for an earlier one is about another stop.
         is_asked: Whether it has kept a rule from covering a call, so that the owner is asked.
         reminders: The digests of the reminders in the copy from which the agent has continued.
+        rules: The digests of that copy's rules.
         replaced_at: The wall-clock time of the takeover, which has used up the daily limits.
         calls_lost_until: The time of the last loss of calls before that, or 0.
     """
@@ -34,6 +37,7 @@ class AwaitedStop:
     term: wire.Count
     is_asked: bool = False
     reminders: tuple[wire.ItemId, ...] = ()
+    rules: tuple[wire.ItemId, ...] = ()
     replaced_at: wire.Millis = 0
     calls_lost_until: wire.Millis = 0
 
@@ -90,6 +94,7 @@ def add_rivals(home: Home, machines: Collection[str], term: int, now_ms: int) ->
             machine=name,
             term=term,
             reminders=known,
+            rules=tuple(index_rules(home)),
             replaced_at=now_ms,
             calls_lost_until=home.state.get(state_keys.CALLS_LOST_UNTIL),
         )
@@ -102,6 +107,15 @@ def add_rivals(home: Home, machines: Collection[str], term: int, now_ms: int) ->
 def compute_digest(*parts: str) -> str:
     """Return the name of a call or of an input in a report, which is the same on each machine."""
     return canonical.encode_base32(sha256(json.dumps(parts).encode()).digest()[:16])
+
+
+def index_rules(home: Home) -> dict[str, tuple[str, str | Rule]]:
+    """Return each rule of an agent with its connection's name, by its name in a report."""
+    return {
+        compute_digest("rule", connection.name, hash_rule(rule)): (connection.name, rule)
+        for connection in load_agent_config(home).connections
+        for rule in connection.allow
+    }
 
 
 def compute_reminder_digest(name: str, added_at: int) -> str:

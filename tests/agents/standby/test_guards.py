@@ -171,7 +171,7 @@ def test_chat_cannot_let_a_revoked_hosts_files_run_without_a_sandbox(office):
 
 @pytest.mark.parametrize(("name", "ticks"), [("laptop", 0), ("laptop", 1), ("mini", 0)])
 def test_rule_revoked_during_the_hosts_death_covers_no_call_after_its_revocation(
-    prepared, name, ticks
+    prepared, monkeypatch, name, ticks
 ):
     """STANDBY-11."""
     laptop, mini, machine = prepared.laptop, prepared.mini, getattr(prepared, name)
@@ -180,6 +180,8 @@ def test_rule_revoked_during_the_hosts_death_covers_no_call_after_its_revocation
     machine("approve", rule, "--deny")
     prepared.pass_ticks(ticks, laptop, mini)
     laptop("member", "revoke", "server")
+    # This step comes later in the tick, and the agent's first turn does not wait for it.
+    monkeypatch.setattr("peer.agents.standby.revocations.repeat_revocations", lambda _: False)
     prepared.pass_ticks(1, mini)
     assert has_agent(mini)
     assert "POST" not in (mini.base / "books" / "agent.toml").read_text()
