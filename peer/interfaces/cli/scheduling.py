@@ -18,6 +18,7 @@ from peer.service.scheduling.install import (
     find_job,
     install_schedule,
     remove_schedule,
+    save_schedule,
 )
 from soma_protocol.errors import SomaError
 
@@ -50,6 +51,8 @@ def schedule_new_peer(invocation: Invocation, identity: Identity, every: str | N
         if every == NEVER:
             remove_schedule(folder)
         else:
+            if every:  # Without a scheduler, `peer run` still follows it.
+                save_schedule(folder, every)
             cron, _, warnings = install_schedule(folder, every)
     except SomaError as error:
         warnings = [f"{identity.name} will not sync automatically: {error}"]

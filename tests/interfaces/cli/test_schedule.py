@@ -138,6 +138,18 @@ def test_schedule_is_not_saved_if_no_scheduler_is_available(
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()
 
 
+def test_join_keeps_its_interval_for_peer_run_if_no_scheduler_is_available(
+    peer: PeerCli, tools: FakeSchedulerTools
+) -> None:
+    for tool in ("systemctl", "crontab"):
+        tools.uninstall(tool)
+    peer.env["PEER_NAME"] = "spare"
+    result = peer("join", str(peer.share), "--name", "spare", "--every", "* * * * *")
+    assert "peer run" in " ".join(result.stderr.split())
+    rows = {row["name"]: row["value"] for row in peer("config", "show", "--json").json}
+    assert rows["schedule.cron"] == "* * * * *"
+
+
 def test_variables_of_the_schedule_are_saved_as_settings(peer: PeerCli) -> None:
     """The job lacks these variables, so its heartbeats would announce the wrong time."""
     peer("config", "schedule", "0 9 * * *", env={"PEER_SCHEDULE_ZONE": "Asia/Tokyo"})
