@@ -17,6 +17,7 @@ from peer.agents.connections.doubt import (
     describe_rival_call,
     describe_rivals,
     describe_unrecorded_call,
+    list_stop_notes,
 )
 from peer.agents.connections.fields import (
     Field,
@@ -403,6 +404,7 @@ def _list_notes(
     agent: LocalPeer, connection: Connection | None, call: StoredCall, *, has_new_reply: bool
 ) -> Iterator[str]:
     """Yield the facts that the owner should know before deciding about a call."""
+    yield from list_stop_notes(agent.home, call)
     rival = describe_rival_call(agent.home, call) or describe_rivals(agent.home)
     if rival and (call.is_in_doubt or rival not in call.reason):
         yield rival

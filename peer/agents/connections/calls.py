@@ -221,8 +221,8 @@ class ConnectionClient:
     def _normalize(self, call: Call) -> Call:
         return normalize_call(self._connection, call)
 
-    def _match_rules(self, call: Call, turn: TurnRecord) -> Verdict:
-        return match_rules(self._agent, self._connection, call)
+    def _match_rules(self, call: Call, turn: TurnRecord, *, as_unused: bool = False) -> Verdict:
+        return match_rules(self._agent, self._connection, call, as_unused=as_unused)
 
     def _read(self, call: Call, attempt: Attempt) -> CallResult:
         """Make a call that changes nothing, and record it for the trace without its reply."""
@@ -416,7 +416,7 @@ class ConnectionClient:
                 f"the call needs approval, but {count} already wait for that",
                 "end your turn, and make it when they are decided",
             )
-        if verdict.rule is not None:
+        if self._match_rules(call, turn, as_unused=True).rule is not None:
             record_held_rule(agent.home)
         held = new._replace(
             state="held",

@@ -44,6 +44,10 @@ _REPEATED = "an identical call was already made for this request"
 _DENIED = "an identical call was denied for this request"
 _HANDED_DOWN = "its requester was restored, repaired or moved, and may have asked for this before"
 _AFTER_FAILURE = "an earlier run of this routine made such a call, and then failed"
+_BY_RIVAL = "may have made this call before or after the takeover"
+_BEFORE_LOSS = (
+    "the agent may have made this call already, before it was restored, repaired or moved"
+)
 _MAX_TIME_MS = 1 << 45  # A later one has no date.
 
 
@@ -152,7 +156,25 @@ def describe_rival_call(home: Home, call: StoredCall) -> str:
 def describe_rivals(home: Home) -> str:
     """Return a clause if other machines may still run an agent, or else ""."""
     machines = " or ".join(list_rivals(home))
-    return machines and f"{machines} may have made this call before or after the takeover"
+    return machines and f"{machines} {_BY_RIVAL}"
+
+
+def list_stop_notes(home: Home, call: StoredCall) -> list[str]:
+    """Return the news from stop reports for a held call that a replaced host may have made.
+
+    The call's reason stays as it is, because the ID of its approval depends on that.
+    """
+    is_doubted = _BY_RIVAL in call.reason or _BEFORE_LOSS in call.reason
+    if call.is_in_doubt or not is_doubted or describe_rival_call(home, call):
+        return []
+    return [
+        f"update: {stop.machine} has stopped the agent; it had worked since its last copy, but its"
+        " report lists no identical call"
+        if stop.has_worked
+        else f"update: {stop.machine} has stopped the agent, and has NOT made this call or any"
+        " other since its last copy"
+        for stop in load_rivalry(home).reported
+    ]
 
 
 def record_held_rule(home: Home) -> None:
@@ -167,10 +189,7 @@ def _describe_loss(home: Home, until_ms: int) -> str:
     # With the time, each loss gives an approval a new ID, to which no earlier decision applies.
     if rivals := describe_rivals(home):
         return f"{rivals} ({format_timestamp(until_ms)})"
-    return (
-        "the agent may have made this call already, before it was restored, repaired or moved"
-        f" ({format_timestamp(until_ms)})"
-    )
+    return f"{_BEFORE_LOSS} ({format_timestamp(until_ms)})"
 
 
 def begin_doubt(home: Home, until_ms: int, *, has_all_calls: bool = False) -> None:
@@ -188,6 +207,8 @@ def begin_doubt(home: Home, until_ms: int, *, has_all_calls: bool = False) -> No
     if not has_all_calls:
         home.state.put(state_keys.CALLS_LOST_UNTIL, until_ms)
     home.state.put(state_keys.DOUBT_UNTIL, until_ms)
+    if (rivalry := load_rivalry(home)).reported:  # They say nothing about this loss.
+        save_rivalry(home, replace(rivalry, reported=()))
     _redate_causes(home, until_ms)  # The clock that dated the inputs may have been ahead.
     home[RoutineStore].doubt_next_runs(with_reminders=not has_all_calls)
     store = home[CallStore]

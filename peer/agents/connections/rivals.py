@@ -19,6 +19,7 @@ from peer.agents.connections.approvals import decide_call
 from peer.agents.connections.doubt import compute_denial_digest, describe_rival_call, extend_doubt
 from peer.agents.connections.states import hold_again, save_call
 from peer.agents.connections.store import CallStore
+from peer.agents.definition.config import Rule, load_agent_config
 from peer.agents.definition.editing import set_rule
 from peer.agents.journal.store import CANCELLATION, JournalStore
 from peer.agents.peers import iter_hosted_agents, open_host
@@ -27,6 +28,7 @@ from peer.agents.turns.cancellation import cancel_request
 from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.rivals import (
     AwaitedStop,
+    ReportedStop,
     RivalCall,
     index_rules,
     list_rivals,
@@ -71,10 +73,9 @@ def receive_report(agent: LocalPeer, item: Item, audience: str) -> None:
     calls = (*rivalry.calls, *(RivalCall(machine=machine, call=call) for call in report.calls))
     inputs = (*rivalry.inputs, *report.inputs)
     newest = slice(-limits.handled_ids_max, None)
-    save_rivalry(
-        agent.home,
-        replace(rivalry, awaited=tuple(awaited), calls=calls[newest], inputs=inputs[newest]),
-    )
+    reported = (*rivalry.reported, ReportedStop(machine=machine, has_worked=report.has_worked))
+    updated = replace(rivalry, awaited=tuple(awaited), reported=reported)
+    save_rivalry(agent.home, replace(updated, calls=calls[newest], inputs=inputs[newest]))
     if report.has_worked or machine in list_rivals(agent.home):
         _end_rival(agent, machine, has_worked=report.has_worked)
     [stop, *others] = rivalry.awaited
@@ -170,8 +171,15 @@ def ask_about_rivals(agent: LocalPeer) -> None:
 
 def _confirm_off(agent: LocalPeer, stop: AwaitedStop) -> None:
     with agent.home.transaction():
-        if stop in _list_asked(agent):  # Its report may just have come.
-            _end_rival(agent, stop.machine, has_worked=True)
+        if stop not in _list_asked(agent):  # Its report may just have come.
+            return
+        state, rivalry = agent.home.state, load_rivalry(agent.home)
+        is_only_loss = state.get(state_keys.CALLS_LOST_UNTIL) == stop.replaced_at
+        _end_rival(agent, stop.machine, has_worked=True)
+        if is_only_loss:  # A report of no work then still lets the limits continue.
+            redated = replace(stop, replaced_at=state.get(state_keys.CALLS_LOST_UNTIL))
+            awaited = tuple(redated if each == stop else each for each in rivalry.awaited)
+            save_rivalry(agent.home, replace(rivalry, awaited=awaited))
 
 
 def _list_asked(agent: LocalPeer) -> list[AwaitedStop]:
@@ -191,12 +199,25 @@ def _build_approval(host: LocalPeer, agent: LocalPeer, stop: AwaitedStop) -> App
         content=[stop.term, load_salt(host)],
         agent=name,
     )
-    notes = (
-        f"approve ONLY if {machine} is off; if it is merely cut off, calls can be made twice",
-        "rules then cover new requests again, and the calls that wait still need their approvals",
-        f"if you deny this, calls are held until {machine} returns or is revoked",
-    )
-    return replace(approval, notes=notes)
+    notes = [f"approve ONLY if {machine} is off; if it is merely cut off, calls can be made twice"]
+    effect = "then cover new requests again, and the calls that wait still need their approvals"
+    if _has_daily_limit(agent):
+        notes += [
+            "rules with a daily limit stay used up for 24 hours after you approve, because"
+            f" {machine} may have used them",
+            f"if {machine} returns, that wait can end early, or restarts if it has worked since its"
+            " last copy",
+            f"other rules {effect}",
+        ]
+    else:
+        notes.append(f"rules {effect}")
+    notes.append(f"if you deny this, calls are held until {machine} returns or is revoked")
+    return replace(approval, notes=tuple(notes))
+
+
+def _has_daily_limit(agent: LocalPeer) -> bool:
+    rules = (rule for each in load_agent_config(agent.home).connections for rule in each.allow)
+    return any(isinstance(rule, Rule) and (rule.per_day or rule.summed_fields) for rule in rules)
 
 
 class RivalApprovals(ApprovalKind):

@@ -45,11 +45,14 @@ def list_suspended_rules(home: Home, connection: Connection) -> list[str | Rule]
     ]
 
 
-def match_rules(agent: LocalPeer, connection: Connection, call: Call) -> Verdict:
-    """Return the verdict of a connection's rules that are in effect, given their use so far."""
+def match_rules(
+    agent: LocalPeer, connection: Connection, call: Call, *, as_unused: bool = False
+) -> Verdict:
+    """Return the verdict of the rules in effect, given their use so far unless `as_unused`."""
     suspended = list_suspended_rules(agent.home, connection)
     rules = tuple(rule for rule in connection.allow if rule not in suspended)
-    verdict = match_call(replace(connection, allow=rules), call, _load_history(agent, connection))
+    history = [] if as_unused else _load_history(agent, connection)
+    verdict = match_call(replace(connection, allow=rules), call, history)
     if verdict == Verdict(None) and any(covers_target(rule, call) for rule in suspended):
         return Verdict(None, "its rule was given for another address of the connection")
     return verdict

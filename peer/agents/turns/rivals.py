@@ -29,8 +29,9 @@ class AwaitedStop:
         is_asked: Whether it has kept a rule from covering a call, so that the owner is asked.
         reminders: The digests of the reminders in the copy from which the agent has continued.
         rules: The digests of that copy's rules.
-        replaced_at: The wall-clock time of the takeover, which has used up the daily limits.
-        calls_lost_until: The time of the last loss of calls before that, or 0.
+        replaced_at: The wall-clock time of the takeover, or of the confirmation that it is off.
+            Each uses up the daily limits.
+        calls_lost_until: The time of the last loss of calls before the takeover, or 0.
     """
 
     machine: wire.PeerName
@@ -51,10 +52,19 @@ class RivalCall:
 
 
 @record(kw_only=True)
+class ReportedStop:
+    """A machine that has reported its stop since the agent's doubt last began."""
+
+    machine: wire.PeerName
+    has_worked: bool
+
+
+@record(kw_only=True)
 class Rivalry:
     """The reports that an agent awaits, and the newest `calls` and `inputs` of those that came."""
 
     awaited: tuple[AwaitedStop, ...] = ()
+    reported: tuple[ReportedStop, ...] = ()
     calls: tuple[RivalCall, ...] = ()
     inputs: tuple[wire.ItemId, ...] = ()
 

@@ -49,7 +49,12 @@ def test_rules_cover_no_call_until_the_old_host_has_reported_its_stop(prepared):
     ask_refund(office, "C")
 
     office.pass_ticks(2)
-    assert list_calls(office) == before
+    after = list_calls(office)
+    assert [id for id, _ in after.values()] == [id for id, _ in before.values()]
+    assert all("has NOT made this call" in notes for _, notes in after.values())
+    office.laptop("tick")
+    shown = [row for row in office.laptop("approve", "--json").json if row.get("fields")]
+    assert ["has NOT made this call" in row["notes"][0] for row in shown] == [True, True]
     assert office.list_approvals(office.mini, "rival") == []
     assert list_notes(office) == []
     assert serve(office, office.mini) == []
@@ -68,7 +73,9 @@ def test_held_call_that_the_old_host_has_made_says_so_under_a_new_id(prepared):
     office.pass_ticks(2)
 
     after = list_calls(office)
-    assert after["B"] == before["B"]
+    assert after["B"][0] == before["B"][0]
+    assert "its report lists no identical call" in after["B"][1]
+    assert "no identical call" not in after["A"][1]
     assert "server HAS MADE an identical call at 20" in after["A"][1]
     assert mini.run(["approve", before["A"][0]]).exit_code != 0
     [note] = list_notes(office)
@@ -243,6 +250,36 @@ def test_daily_limit_continues_once_the_old_host_reports_no_work(limited):
     assert "the limit of 2 calls a day is used up" in list_calls(limited)["C"][1]
 
 
+def test_call_under_a_daily_limit_asks_at_once_whether_the_old_host_is_off(limited):
+    """STANDBY-5."""
+    office, laptop, mini = limited, limited.laptop, limited.mini
+    take_over(office)
+    refund_order(office, "no rule")
+    assert office.list_approvals(mini, "rival") == []
+    refund_order(office, "B")
+    [question] = office.list_approvals(mini, "rival")
+    assert "daily limit stay used up for 24 hours after you approve" in " ".join(question["notes"])
+    office.offset_ms += DAY_MS // 2
+    mini("approve", question["id"])
+    office.offset_ms += DAY_MS - 300_000
+    office.pass_ticks(1, laptop, mini)
+    assert refund_order(office, "C") == ["A"]
+    office.pass_ticks(5, laptop, mini)
+    assert refund_order(office, "A") == ["A", "A"]
+
+
+def test_daily_limit_continues_if_a_host_that_was_confirmed_off_reports_no_work(limited):
+    """STANDBY-5."""
+    office, mini = limited, limited.mini
+    take_over(office)
+    refund_order(office, "B")
+    [question] = office.list_approvals(mini, "rival")
+    office.offset_ms += 1_000
+    mini("approve", question["id"])
+    office.pass_ticks(2)
+    assert refund_order(office, "C") == ["A", "C"]
+
+
 @pytest.mark.parametrize("cause", ["work", "loss before", "loss there", "loss here"])
 def test_daily_limit_stays_used_up_for_a_day_if_calls_may_be_unknown(limited, cause):
     """STANDBY-5."""
@@ -316,6 +353,7 @@ def test_each_of_repeated_takeovers_awaits_its_own_report(prepared):
         office.ask("Hello.")
         take_over(office, host)
         assert refund_order(office, f"held {number}", host) == made
+        assert "has NOT made" not in list_calls(office, host)["held 0"][1]
         office.pass_ticks(8)
         made.append(f"made {number}")
         assert refund_order(office, made[-1], host) == made

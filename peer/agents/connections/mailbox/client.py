@@ -74,8 +74,8 @@ class MailboxClient(ConnectionClient):
             return withdraw_reply(new)
         return super()._apply_rules(new, turn, attempt, gap)
 
-    def _match_rules(self, call: Call, turn: TurnRecord) -> Verdict:
-        verdict = super()._match_rules(call, turn)
+    def _match_rules(self, call: Call, turn: TurnRecord, *, as_unused: bool = False) -> Verdict:
+        verdict = super()._match_rules(call, turn, as_unused=as_unused)
         if verdict.rule is None:
             return verdict
         reason = explain_hold(self._agent, self._connection, call, turn.request_id)
