@@ -21,6 +21,7 @@ from peer.agents.peers import find_owner
 from peer.agents.replication.copies import load_description
 from peer.agents.replication.status import MAX_FILE_BYTES
 from peer.agents.routines.inheritance import export_reminders
+from peer.agents.routines.store import RoutineStore
 from peer.agents.snapshots.transfer import export_files
 from peer.agents.standby_record import Standby, save_standby
 from peer.agents.turns.causes import get_text
@@ -71,6 +72,11 @@ def report_stop(host: LocalPeer, agent: LocalPeer, member: Member) -> None:
         for reminder in unsent
         if reminder.added_at >= since_ms
     ]
+    losses += (
+        f"This routine ({routine.every}) is not set on {member.host}:\n{_quote(routine.text)}"
+        for routine in agent.home[RoutineStore].list_all()
+        if routine.set_by == "agent" and routine.every and routine.added_at >= since_ms
+    )
     losses += _list_undelivered(agent, since_ms)
     losses += _list_moved_mails(agent, calls, since_ms)
     is_paused = agent.home.state.get(state_keys.AGENT_PAUSED_AT) > since_ms

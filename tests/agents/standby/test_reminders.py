@@ -58,3 +58,18 @@ def test_only_reminders_from_after_the_copy_are_passed_on_and_their_calls_are_he
     [note] = [text for text in list_notes(office) if "has stopped books" in text]
     assert 'This reminder is not set on mini:\n> {"order": "outside"}' in note
     assert "late" not in note
+
+
+def test_routine_that_a_cut_off_host_has_set_is_quoted_to_the_owner(prepared):
+    """STANDBY-6."""
+    office = prepared
+    with cut_off(office, office.server):
+        office.server("send", "books", "Count daily.", "--kind", "question")
+        take_turns(
+            office.server, lambda turn: turn.add_routine("Count the stock.", every="1d").name
+        )
+        office.ask("Are you there?")
+        take_over(office)
+    office.pass_ticks(2)
+    notes = "\n".join(list_notes(office))
+    assert "This routine (1d) is not set on mini:\n> Count the stock." in notes
