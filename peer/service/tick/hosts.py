@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from peer.agents.standby_record import is_review_due
 from peer.bus.health.self_checks import enable_builtin_checks
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.home.tick_report import TickReport
 from peer.service.tick.failures import confirm_tick, report_stalled_tick
 from peer.service.tick.recorder import recording_hang
@@ -33,7 +33,8 @@ def tick_peer(peer: LocalPeer) -> TickReport:
 
 def _tick_machine(peer: LocalPeer) -> TickReport:
     try:
-        if list_agent_folders(peer.folder) or is_review_due(peer):  # A standby may get an agent.
+        # A standby may get an agent in this tick.
+        if list_agent_folders(peer.folder) or peer.home.state.list_suffixes(state_keys.STANDBY):
             from peer.service.tick.agents import tick_with_agents
 
             report = tick_with_agents(peer)

@@ -352,7 +352,9 @@ def test_each_of_repeated_takeovers_awaits_its_own_report(prepared):
     for number, host in enumerate([office.mini, office.server, office.mini]):
         office.ask("Hello.")
         take_over(office, host)
+        office.laptop("tick")  # Only a tick sends its messages to the new key.
         assert refund_order(office, f"held {number}", host) == made
+        assert f"held {number}" in list_calls(office, host)
         assert "has NOT made" not in list_calls(office, host)["held 0"][1]
         office.pass_ticks(8)
         made.append(f"made {number}")
