@@ -15,6 +15,7 @@ SIGMA_OF_MEAN = 0.25
 PHI_LATE = 1.0
 PHI_SUSPECT = 3.0
 PHI_DEAD = 8.0
+DEAD_INTERVALS = 2.4  # φ reaches PHI_DEAD after about so many.
 PHI_MAX = 100.0
 # erfc underflows beyond z = 38, and φ already reaches 100 at z = 21.2.
 Z_MAX = 30.0

@@ -172,6 +172,8 @@ def _describe_type(node: Schema, definitions: Schema) -> str:
         for key, text in _BOUNDS.items()
         if key in node
     ]
+    if {"minimum", "maximum"} <= node.keys():
+        bounds = [" to ".join(bound.split()[-1] for bound in bounds)]
     return ", ".join([kind, *bounds])
 
 

@@ -19,6 +19,7 @@ from peer.home.secret_files import load_connection_secrets
 from peer.home.storage.paths import get_share_directory
 from peer.home.text import format_count, format_duration
 from soma_protocol.errors import UsageError
+from soma_protocol.failure_detector import DEAD_INTERVALS
 from soma_protocol.records import replace
 
 _MAX_LISTED_FILES = 10
@@ -59,6 +60,9 @@ def describe_preparation(host: LocalPeer, plan: MovePlan) -> Iterator[str]:
         is_folder = get_share_directory(host.identity.share)
         cases = "was asleep or offline, sees no third machine," if is_folder else "was offline"
         yield f"ask you first if this machine {cases} or is not ready"
+    if row := host.home.neighbours.all().get(machine):
+        silence = format_duration(DEAD_INTERVALS * row.next_tick_ms / 1000)
+        yield f"count {machine} as dead after about {silence} of silence, given its schedule"
     yield f"after a takeover, hold each changing call for you until {machine} has stopped {name}"
     yield "have you repeat this command if the agent's grants become wider"
     yield f"after a takeover, let it work in {plan.config.directory}, as follows:"

@@ -50,6 +50,7 @@ def test_confirmation_says_when_the_standby_asks_and_which_one_it_replaces(offic
     plan = read_plan(office.laptop)
     assert "replace mini as its standby" in plan
     assert "take over by itself when server is dead and work is due" in plan
+    assert "count server as dead after about 2 min of silence" in plan
     assert "new key" not in plan
 
 
