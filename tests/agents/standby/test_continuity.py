@@ -147,7 +147,8 @@ def test_attachment_arrives(prepared, tmp_path, moves_back, is_received):
 @pytest.mark.parametrize("name", ["kay", "mini"])
 def test_open_chat_shows_each_answer_once(prepared, name):
     """STANDBY-3. The chat is on a third machine, or on the standby."""
-    office, shown = prepared, []
+    office = prepared
+    shown: list[str] = []
     machine = office.mini if name == "mini" else office.laptop
     with machine.open(name) as host, AgentWatch(host, "books") as watch:
         chat = AgentConversation(host, find_agent(host, "books"), watch, has_editor=True)

@@ -54,7 +54,8 @@ def test_secret_is_stored_on_the_standby_and_serves_after_a_move(office, monkeyp
     assert "with its spare key" in plan
     assert "make server its standby" in plan
     assert "will be missing" not in plan
-    monkeypatch.setattr("peer.interfaces.formatting.output.print_warning", (warnings := []).append)
+    warnings: list[str] = []
+    monkeypatch.setattr("peer.interfaces.formatting.output.print_warning", warnings.append)
     moved = office.move(mini, living=office.server)
     assert (moved["missing_secrets"], moved["standby"]) == ([], "server")
     assert not [text for text in warnings if "SHOP_TOKEN" in text]
