@@ -48,7 +48,7 @@ from peer.trust.approvals.kinds import DECIDED, REMOTE_KIND, TAKEOVER_KIND
 from peer.trust.approvals.store import ApprovalStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.escalations import compose_automatic
-from peer.trust.governance.terms import store_term, sync_terms
+from peer.trust.governance.terms import find_term, store_term, sync_terms
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.governance.terms import Term
@@ -155,7 +155,7 @@ def _fill_home(host: LocalPeer, plan: MovePlan, standby: Standby | None, databas
             database.state.put(state_keys.PREDECESSOR_KEY, plan.member.keys[-1].key)
             database.state.put(state_keys.DOUBT_AWAITS_ADMISSION, host.clock.wall_ms())
         now_ms = host.clock.wall_ms()
-        _record_rivals(agent, host, plan, now_ms, has_spare=standby is not None)
+        _record_rivals(agent, host, plan, now_ms, standby)
         if standby is not None and _is_unasked(host, standby):
             _announce_takeover(agent, host, plan.member.host)
         if standby is not None and standby.wider_grants and plan.member.host == host.name:
@@ -182,16 +182,16 @@ def _remove_revoked_rules(agent: LocalPeer, host: LocalPeer, plan: MovePlan) -> 
 
 
 def _record_rivals(
-    agent: LocalPeer, host: LocalPeer, plan: MovePlan, now_ms: int, *, has_spare: bool
+    agent: LocalPeer, host: LocalPeer, plan: MovePlan, now_ms: int, standby: Standby | None
 ) -> None:
     """Record the other machines that may still run an agent (STANDBY-5)."""
     home, member = agent.home, plan.member
     if host.name in (rivals := {*list_rivals(home)}):
         save_rivals(home, rivals - {host.name})
         begin_doubt(home, now_ms)  # The copy lacks this machine's latest calls.
-    if has_spare and not plan.is_final:
+    if standby is not None and not plan.is_final:
         machines = {entry.host or member.host for entry in member.live_keys}
-        add_rivals(home, machines - {host.name}, member.term + 1, now_ms)
+        add_rivals(home, machines - {host.name}, _choose_term(host, plan, standby).number, now_ms)
 
 
 def _is_unasked(host: LocalPeer, standby: Standby) -> bool:
@@ -213,17 +213,26 @@ def _announce_takeover(agent: LocalPeer, host: LocalPeer, machine: str) -> None:
     agent.home.sent.add([item], find_owner(host), host.clock.wall_ms())
 
 
+def _choose_term(host: LocalPeer, plan: MovePlan, standby: Standby) -> Term:
+    """Return the next term, or that of a killed attempt, for which the old host may report."""
+    signed = find_term(host.home, standby.key)
+    is_active = plan.member.get_key_state(standby.key) == "active"
+    if signed and is_active and signed.number == standby.signed_term:
+        return signed
+    return Term(
+        network=host.identity.network,
+        agent=standby.name,
+        key=standby.key,
+        number=plan.member.term + 1,
+        at=host.clock.wall_ms(),
+        copy_at=plan.copy.taken_at,
+    )
+
+
 def _sign_term(host: LocalPeer, agent: LocalPeer, plan: MovePlan, standby: Standby) -> None:
     """Make an agent's spare key the active one, in its own home and in that of its host."""
     now_ms = host.clock.wall_ms()
-    term = Term(
-        network=host.identity.network,
-        agent=agent.name,
-        key=agent.signer.key,
-        number=plan.member.term + 1,
-        at=now_ms,
-        copy_at=plan.copy.taken_at,
-    )
+    term = _choose_term(host, plan, standby)
     data = sign_term(term, agent.signer)
     with agent.home.transaction():
         store_term(agent.home, term, data, now_ms)

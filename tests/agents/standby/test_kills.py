@@ -106,6 +106,16 @@ def test_host_that_returns_after_a_killed_takeover_leaves_one_agent(dying, step)
     assert dying.laptop("approve", "--json").json == []
 
 
+def test_report_for_the_term_of_a_killed_takeover_counts(dying):
+    """STANDBY-6. The host stops after the term is published, and before the agent is restored."""
+    for _ in range(2):
+        with kill_after("agents.moving.restore._sign_term"):
+            dying.pass_ticks(1, dying.laptop, dying.mini)
+    dying.server("tick")
+    assert not has_agent(dying.server)
+    check_outcome(dying)
+
+
 def test_approved_takeover_that_is_killed_needs_no_second_approval(office):
     """STANDBY-3, STANDBY-4."""
     office.prepare()
