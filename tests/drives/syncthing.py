@@ -94,6 +94,8 @@ class Instance:
         """Return the content of the folder's files."""
         files = {}
         for file in self.folder.rglob("*"):
+            if file.name.startswith(".syncthing."):  # Syncthing never sends its temporary files.
+                continue
             with suppress(IsADirectoryError, FileNotFoundError):
                 files[file.relative_to(self.folder)] = file.read_bytes()
         return files

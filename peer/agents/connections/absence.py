@@ -4,8 +4,8 @@ A synchronised folder shows its old content until it has caught up. A new heartb
 machine is the sign that it has. A git remote or NATS needs no such sign, because reading asks it.
 
 A move needs the owner, so a call waits for that sign only for some minutes. A standby takes over
-unasked, so its agent's call is held until the sign comes, and then goes by itself (STANDBY-7).
-Files arrive in any order, so a heartbeat names the terms that its machine knows.
+unasked, so its agent's call is held until that machine gives the sign, and then goes by itself
+(STANDBY-7). Files arrive in any order, so a heartbeat names the terms that its machine knows.
 """
 
 from __future__ import annotations
@@ -129,7 +129,10 @@ def _check_return(agent: LocalPeer, returned_at: int, *, has_read: bool) -> int:
 
 
 def _has_news(agent: LocalPeer, returned_at: int) -> bool:
-    """Return whether another machine of the owner has a new heartbeat, and none a later term."""
+    """Return whether the standby has a new heartbeat, and no machine of the owner a later term.
+
+    A third machine proves nothing, because the standby may have been cut off before its term left.
+    """
     member = get_authorization(agent).find_member(agent.name)
     if member is None or member.spare is None:
         return False
@@ -137,7 +140,9 @@ def _has_news(agent: LocalPeer, returned_at: int) -> bool:
     heartbeats = [beat for name in sorted(machines) if (beat := fetch_heartbeat(agent, name))]
     if any((beat.terms or {}).get(agent.name, 0) > member.term for beat in heartbeats):
         return False
-    return any(beat.at >= returned_at - _CLOCK_TOLERANCE_MS for beat in heartbeats)
+    standby = agent.full_address(member.spare.host or "")
+    times_ms = (beat.at for beat in heartbeats if beat.author == standby)
+    return any(at_ms >= returned_at - _CLOCK_TOLERANCE_MS for at_ms in times_ms)
 
 
 def fetch_heartbeat(peer: LocalPeer, name: str) -> Heartbeat | None:

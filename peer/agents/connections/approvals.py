@@ -43,6 +43,7 @@ from peer.agents.connections.permissions import (
 )
 from peer.agents.connections.results import require_connection
 from peer.agents.connections.states import (
+    ABSENT,
     HELD_BY_SERVICE,
     MAX_HELD_CHARS,
     compute_approval_id,
@@ -211,7 +212,9 @@ def decide_call(
         if not (approve or current.is_in_doubt):
             current = current._replace(reply=describe_unrecorded_call(agent, current))
         decided = current._replace(state="approved" if approve else "denied")
-        decided = decided._replace(reason="" if approve else reason)
+        # The approval covers only the absence that it has shown (STANDBY-7).
+        absence = next((line for line in current.reason.split("\n") if ABSENT in line), "")
+        decided = decided._replace(reason=absence if approve else reason)
         decided = decided._replace(decided_by=approver or THE_OWNER)
         save_call(agent, decided._replace(is_approved=approve, sent_at=0))
         if approve:

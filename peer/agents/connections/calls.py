@@ -274,7 +274,8 @@ class ConnectionClient:
                 else:
                     hold_again(agent, call, f"it was NOT sent, because {reason}")
                 return
-            if returned_at and (call.is_unasked or call.changed_at < returned_at):
+            has_shown = describe_absence(returned_at) in call.reason and not call.is_unasked
+            if returned_at and not has_shown:
                 _hold_after_absence(agent, call, returned_at)
                 return
             if not call.is_unasked:

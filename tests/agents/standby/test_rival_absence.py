@@ -43,6 +43,13 @@ def test_call_is_held_without_news_and_then_goes_by_itself(prepared, silent_tick
     assert list_calls(office, server) == {}
 
 
+def test_third_machine_releases_no_call_while_the_standby_is_silent(prepared):
+    """STANDBY-7. The standby may have been cut off before its term reached that machine."""
+    office = prepared
+    office.pass_ticks(4, office.laptop)
+    assert refund_order(office, "A", office.server) == []
+
+
 def test_calls_that_wait_for_news_count_towards_their_limit(prepared):
     """STANDBY-7."""
     office, server = prepared, prepared.server
@@ -86,4 +93,22 @@ def test_approval_from_before_the_absence_waits_for_news_too(prepared):
     office.offset_ms += 3_600_000
     assert send_approved(office, server) == []
     office.pass_ticks(1, office.mini, server)
+    assert send_approved(office, server) == ["A"]
+
+
+def test_decision_that_arrives_after_the_absence_must_have_shown_it(prepared):
+    """STANDBY-7. The owner may since have approved the same call on the standby."""
+    office, server, laptop = prepared, prepared.server, prepared.laptop
+    path = office.directory / "agent.toml"
+    path.write_text(path.read_text().replace('"POST /refunds"', ""))
+    server("agent", "add", "books", str(office.directory), "--yes")
+    refund_order(office, "A", server)
+    office.pass_ticks(2)
+    approval_id = list_calls(office, server)["A"][0]
+    office.offset_ms += 3_600_000
+    laptop("approve", approval_id)
+    office.pass_ticks(1, laptop, server)
+    assert send_approved(office, server) == []
+    office.pass_ticks(7, laptop, server)
+    server("approve", list_calls(office, server)["A"][0])
     assert send_approved(office, server) == ["A"]
