@@ -6,11 +6,11 @@ import pytest
 
 from peer.agents.connections.rivals import RivalApprovals
 from peer.agents.definition.config import load_agent_config
-from peer.agents.routines.store import RoutineStore
 from peer.bus.mail.approvals import build_decision
 from peer.bus.mail.send import send_items
 from peer.bus.mail.updates import send_update
 from soma_protocol.messages import Stopped, StoppedReminder
+from tests.support import homes
 from tests.support.moves import take_turns
 from tests.support.partitions import cut_off
 from tests.support.refunds import (
@@ -99,7 +99,7 @@ def test_another_user_neither_confirms_a_host_off_nor_reports_its_stop(prepared,
             send_update(peer, "books@lab", report)
     office.pass_ticks(2, other, laptop, mini)
     with mini.open("books") as agent:
-        assert agent.home.db.read_int("SELECT count(*) FROM item WHERE kind = 'stopped'") == 1
+        assert len(homes.list_received(agent, "stopped")) == 1
     assert len(office.list_approvals(mini, "rival")) == len(list_rules(mini)) == 1
     assert refund_order(office, "B") == []
     assert list(list_calls(office)) == ["A", "B"]
@@ -130,7 +130,7 @@ def test_report_brings_no_right_and_no_command(prepared, number):
     assert not marker.exists()
     with mini.open("books") as agent:
         assert load_agent_config(agent.home) == before
-        assert not any(each.when or each.watch for each in agent.home[RoutineStore].list_all())
+        assert not any(each.when or each.watch for each in homes.list_routines(agent))
     for command in (["status"], ["agent", "show", "books"], ["request", "list"]):
         assert "Traceback" not in mini.run(command).stderr
 

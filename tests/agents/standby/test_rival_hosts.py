@@ -11,7 +11,6 @@ from peer.agents.briefing.prompt import format_briefing
 from peer.agents.connections.doubt import begin_doubt
 from peer.agents.connections.rivals import receive_report
 from peer.agents.connections.states import describe_outcome
-from peer.agents.connections.store import CallStore
 from peer.agents.identities import clear_identity
 from peer.agents.moving.restore import restore_agent
 from peer.agents.standby_record import find_standby, save_standby
@@ -323,7 +322,7 @@ def test_briefing_names_an_inherited_call_as_its_approval_does_with_both_reasons
     approval_id = list_calls(office)["C"][0]
     with office.mini.open("books") as agent:
         text = format_briefing(agent, briefing, "")
-        [outcome] = map(describe_outcome, agent.home[CallStore].list_open())
+        [outcome] = map(describe_outcome, homes.list_open_calls(agent))
     assert f"Call {approval_id} for request" in text
     assert briefing.held_calls[0].id[:8] not in text
     assert re.search("waits for approval: it is beyond its rule.*server may have made", outcome)

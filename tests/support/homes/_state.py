@@ -227,6 +227,11 @@ def list_routine_runs(owner: HomeOwner, turn: TurnRecord) -> list[RoutineRun]:
     return [run for cause in causes if (run := home[RoutineStore].find_run(cause.subject))]
 
 
+def list_routines(owner: HomeOwner) -> list[StoredRoutine]:
+    """Return an agent's routines and reminders."""
+    return _get_home(owner)[RoutineStore].list_all()
+
+
 def make_routine_due(owner: HomeOwner, name: str) -> None:
     """Let a routine's next slot come now, because the shortest schedule takes a minute."""
     home = _get_home(owner)
