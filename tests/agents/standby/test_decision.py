@@ -1,4 +1,4 @@
-"""When a standby takes over unasked, when it asks, and when it does neither."""
+"""A standby takes over unasked, asks or waits, depending on its evidence of the host's death."""
 
 from __future__ import annotations
 
